@@ -103,6 +103,28 @@ func (f *field) keepHomes(h *Home, optional bool) {
 	})
 }
 
+// chargeLeavingHome is keepHomes as a price. The load at home happens once, and only later if the request
+// goes elsewhere, so the nodes at which models would swap pay for it too. They then win only if the swap
+// is faster than a model that is loaded at home.
+func (c *costs) chargeLeavingHome(scores []Score) {
+	h := c.r.Home
+	if h == nil {
+		return
+	}
+	home := slices.IndexFunc(c.nodes, func(n candidate) bool { return n.node.ID == h.Parts[0].Node && !n.model.GPUTaken })
+	if home < 0 {
+		return
+	}
+	loaded := slices.ContainsFunc(c.field, func(n candidate) bool { return n.model.resident() })
+	onceMs := scores[home].wakeMs + scores[home].loadMs + scores[home].EvictMs
+	for i, n := range c.nodes {
+		if h.displacesAt(n) || h.Due && !loaded && i != home {
+			scores[i].EvictMs += onceMs
+			scores[i].Cost += onceMs
+		}
+	}
+}
+
 // displacesAt reports whether a model would be loaded away from its home, into memory that others
 // need. h may be nil.
 func (h *Home) displacesAt(c candidate) bool {

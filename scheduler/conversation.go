@@ -13,11 +13,12 @@ import (
 // prices them:
 //
 //	later = turns × (the time of a turn on this node − that on the best node)
-//	turn  = (prefill + decode) × (1 + 2 × neighbours × slowdown)
+//	turn  = (prefill + decode) × (1 + 2 × neighbours × slowdown) + swap
 //
 // Neighbours are the other requests that usually run on the node. Each slows the turn down, and is
 // slowed down as much, hence the 2. If the best node can prefetch the KV while the conversation goes on,
-// only the turns until then count.
+// only the turns until then count. Where a load would displace a model in use, the two take turns: swap
+// is both their loads, for the share of the turns that meet a neighbour.
 //
 // Example: two agents share a node, and an equal one is idle. A turn prefills for 3 s and decodes for 7 s.
 // A neighbour stalls it while it prefills, which is 0.3 of the time, and its stream adds 0.1: a turn costs
@@ -55,11 +56,13 @@ type outlook struct {
 	prefillMs, decodeMs float64 // of a turn that runs alone
 	neighbours          float64
 	slowdown            float64 // by each neighbour
-	open                bool    // the node is awake and meant to decode, and a load would displace no model that is expected back
+	evictMs             float64 // the part of the term "evict" for models that are expected back
+	swapMs              float64 // of a turn, beyond its share of evictMs
+	open                bool    // the node is awake and meant to decode, and its GPU is not taken
 }
 
 func (o *outlook) turnMs() float64 {
-	return (o.prefillMs + o.decodeMs) * (1 + 2*o.neighbours*o.slowdown)
+	return (o.prefillMs+o.decodeMs)*(1+2*o.neighbours*o.slowdown) + o.swapMs
 }
 
 // requests is how many a node has besides this one, for any model.
@@ -105,19 +108,25 @@ func (c *costs) outlooks(scores []Score, averages map[member.ID]float64) []outlo
 			o.prefillMs = min(o.prefillMs, (1-s.remoteGain)*o.prefillMs+peerMs) // the wait, and the time that it takes from the peer
 		}
 		o.decodeMs = float64(c.r.Expected) * paceAt(k.decode, 1)
-		hasRoom := c.eviction(n).WantedMs == 0 && !n.model.Crowded && !n.model.GPUTaken
-		o.open = hasRoom && presence.Of(n.node.State).TakesRequests && n.node.Role != member.Prefill
-		if o.open {
+		evicted, meetings := c.eviction(n), min(1, max(averages[n.node.ID], c.requests(n)))
+		o.evictMs = evicted.WantedMs
+		o.swapMs = max(0, meetings*evicted.swapMs-o.evictMs/v.LaterTurns)
+		takesTurns := evicted.swapMs > 0 || n.model.Crowded
+		o.open = !n.model.GPUTaken && presence.Of(n.node.State).TakesRequests && n.node.Role != member.Prefill
+		if o.open && !takesTurns {
 			prefillMin = min(prefillMin, o.prefillMs)
 			decodeMin = min(decodeMin, o.decodeMs)
 		}
 
 		// A neighbour stalls the turn while it prefills, and else adds a stream. Without a second slot,
-		// or room in the KV pool, the two take turns.
+		// room in the KV pool or memory for both models, the two take turns.
 		o.slowdown = 1
-		if c.slots(n) > 1 {
+		if c.slots(n) > 1 && !takesTurns {
 			batched := float64(c.r.Expected) * paceAt(k.decode, 2)
 			o.slowdown = min(1, (o.prefillMs+max(0, batched-o.decodeMs))/max(o.prefillMs+o.decodeMs, 1))
+		}
+		if n.model.Crowded { // a swap waits for whole requests, which may be much longer than this turn
+			o.slowdown = max(1, c.placeMs(n)/max(c.requests(n), 1)/max(o.prefillMs+o.decodeMs, 1))
 		}
 
 		// The conversation leaves only a node that is busy now, and only for one that is idle now.
@@ -150,9 +159,10 @@ func (c *costs) addLaterTurns(scores []Score, averages map[member.ID]float64) (b
 		return -1
 	}
 	outlooks := c.outlooks(scores, averages)
+	totalMs := func(i int) float64 { return v.LaterTurns*outlooks[i].turnMs() + outlooks[i].evictMs }
 	best = -1
 	for i := range outlooks {
-		if outlooks[i].open && (best < 0 || cmp.Or(cmp.Compare(outlooks[i].turnMs(), outlooks[best].turnMs()), cmp.Compare(scores[i].Cost, scores[best].Cost)) < 0) {
+		if outlooks[i].open && (best < 0 || cmp.Or(cmp.Compare(totalMs(i), totalMs(best)), cmp.Compare(scores[i].Cost, scores[best].Cost)) < 0) {
 			best = i
 		}
 	}
@@ -174,7 +184,7 @@ func (c *costs) addLaterTurns(scores []Score, averages map[member.ID]float64) (b
 	}
 	for i := range scores {
 		s := &scores[i]
-		if !outlooks[i].open { // a forecast is no reason to wake a node or to evict a model
+		if !outlooks[i].open { // a forecast is no reason to wake a node
 			s.LaterMs = max(s.LaterMs, worst)
 		}
 		s.Cost += s.LaterMs

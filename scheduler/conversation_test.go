@@ -53,8 +53,15 @@ func TestLaterTurns(t *testing.T) {
 		{"no node is woken", func(s *scheduler.State, _ *scheduler.Conversation) {
 			s.Nodes[0].State, s.Nodes[0].WakeMs = member.Sleeping, 1
 		}, "desk", "", 0},
-		{"no model in use is evicted", func(s *scheduler.State, _ *scheduler.Conversation) {
-			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other", Demand: 0.01}}
+		{"a model in use that loads slowly is not evicted", func(s *scheduler.State, _ *scheduler.Conversation) {
+			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other", Demand: 0.01, LoadMs: 30_000}}
+		}, "desk", "", 0},
+		{"one that loads quickly is", func(s *scheduler.State, _ *scheduler.Conversation) {
+			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other", Demand: 0.01, GPUBytes: 15 * gib, LoadMs: 2000}}
+		}, "attic", "", 48_000},
+		{"but not if the two would swap in every turn", func(s *scheduler.State, v *scheduler.Conversation) {
+			attic(s).LoadMs, attic(s).Evicts = 5000, []scheduler.Occupant{{Name: "other", Demand: 0.01, LoadMs: 5000}}
+			v.Neighbours["attic"] = 1
 		}, "desk", "", 0},
 		{"an unused one is", func(s *scheduler.State, _ *scheduler.Conversation) {
 			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other"}}

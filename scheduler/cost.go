@@ -23,7 +23,7 @@ import (
 //	later    how much longer those take than on the best node for them (conversation.go)
 //	harm     interference with running responses, and the wait of future requests (late.go)
 //	others   interference with other models on the machine (others.go)
-//	evict    reloading the models that a load displaces, by their demand (residents.go)
+//	evict    reloading the models that a load displaces, by their demand, and then this one (residents.go)
 //	copy     a credit for a copy of a popular prefix, or a charge for one of a conversation (late.go)
 //	role     a surcharge on a node that is planned for prefill
 //

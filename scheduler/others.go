@@ -1,5 +1,7 @@
 package scheduler
 
+import "math"
+
 // Engines of one machine share it: while two compute, each takes about twice as long, for
 // as long as the shorter one has something to do. So work of other models counts, too.
 
@@ -38,13 +40,16 @@ func (c *costs) otherModelsMs(n candidate, ms float64) (longer float64) {
 // placeMs is the time until a model in use has ended where another one has no place beside
 // it.
 func (c *costs) placeMs(n candidate) float64 {
-	ms := slotMsDefault // what is in use may be none that generates
+	ms := math.Inf(1)
 	for i := range n.node.Models {
 		if m := &n.node.Models[i]; m != n.model {
 			if busy := c.busyMs(m); busy > 0 {
 				ms = min(ms, busy)
 			}
 		}
+	}
+	if math.IsInf(ms, 1) { // what is in use may be none that generates
+		return slotMsDefault
 	}
 	return ms
 }

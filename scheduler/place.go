@@ -21,13 +21,18 @@ func Place(s State, r Request) (Decision, error) {
 	} else if r.Expected <= 0 {
 		r.Expected = capacity.ResponseTokens
 	}
-	f, err := candidates(&s, &r)
+	anywhere := r
+	if !r.Pooled { // chargeLeavingHome puts a price on what other policies forbid
+		anywhere.Home = nil
+	}
+	f, err := candidates(&s, &anywhere)
 	if err != nil {
 		return Decision{}, err
 	}
 	c := newCosts(&s, &r, f.nodes)
 	c.shorten()
 	scores := c.all()
+	c.chargeLeavingHome(scores)
 	neighbours := c.neighbours()
 	bestLater := c.addLaterTurns(scores, neighbours)
 	c.markAffinity(scores)

@@ -110,6 +110,9 @@ func (s *State) advantage(a, b *Score) reason.Factor {
 	offer(reason.LowerLatency, b.ForwardMs-a.ForwardMs)
 	// The KV source is stated anyway, so an eviction is the more telling factor.
 	if gain := b.EvictMs - a.EvictMs; gain > s.Tuning.NoiseMs && (gain >= most || factor == reason.CachedPrefix) {
+		if b.Evicts == "" { // see chargeLeavingHome
+			return reason.AtHome
+		}
 		return reason.RivalEvicts
 	}
 	return factor

@@ -63,9 +63,6 @@ const (
 	pinnedWeight  = 100
 	// wantedWeight is the weight from which a model is expected back.
 	wantedWeight = 0.5
-	// furtherCopy multiplies the cost of displacing a wanted model for one that is loaded
-	// elsewhere. Otherwise a moment's queue would start two models swapping.
-	furtherCopy = 10
 )
 
 // Eviction is the cost of displacing some residents.
@@ -76,6 +73,7 @@ type Eviction struct {
 	WantedMs float64
 	Models   []string // for people
 	swaps    int      // the least number of nodes that load the wanted models again
+	swapMs   float64  // of one swap: the reload of the wanted models that are in use, and what that displaces
 }
 
 func (e Eviction) String() string { return strings.Join(e.Models, " and ") }
@@ -100,6 +98,9 @@ func (all Residency) Evicting(victims []Occupant) (e Eviction) {
 		ms, weight := all.reload(v, victims[:i+1]...) // of several copies, only the last is missed
 		if e.Ms += ms * weight; weight >= wantedWeight {
 			e.WantedMs += ms * weight
+			if !v.unused() {
+				e.swapMs += ms
+			}
 			if e.swaps++; v.ofPipeline() {
 				e.swaps++
 			}
@@ -161,7 +162,13 @@ func (all Residency) reload(v Occupant, going ...Occupant) (ms, weight float64) 
 	return ms, weight
 }
 
-func (r Occupant) loadMs() float64 { return capacity.LoadMs(r.LoadMs, r.takes().Bytes()) }
+// loadMs trusts the last load. If that found the file in the page cache, a reload after a swap will too.
+func (r Occupant) loadMs() float64 {
+	if r.LoadMs > 0 {
+		return max(r.LoadMs, EstimatedLoadMs(0))
+	}
+	return EstimatedLoadMs(r.takes().Bytes())
+}
 
 func (r Occupant) takes() capacity.Space {
 	return Placement{HostBytes: r.HostBytes, GPUBytes: r.GPUBytes, Stage: r.Kind == OccupantStage}.takes()
@@ -200,7 +207,8 @@ func (m Memory) space(maxModels int) capacity.Space {
 	return capacity.Space{Host: m.HostBytes, GPU: m.GPUBytes, Engines: maxModels}
 }
 
-// eviction is what loading the request's model costs the other models of a node.
+// eviction is what loading the request's model costs the other models of a node. One that comes back
+// displaces this model in turn, so its load counts again.
 func (c *costs) eviction(n candidate) Eviction {
 	if len(n.model.Evicts) == 0 {
 		return Eviction{}
@@ -209,8 +217,10 @@ func (c *costs) eviction(n candidate) Eviction {
 		c.residency = c.s.residency()
 	}
 	e := c.residency.Evicting(n.model.Evicts)
-	if slices.ContainsFunc(c.field, func(o candidate) bool { return o.model.resident() }) {
-		e.Ms, e.WantedMs = e.Ms+(furtherCopy-1)*e.WantedMs, furtherCopy*e.WantedMs
+	if e.swapMs > 0 {
+		e.Ms += n.model.LoadMs
+		e.WantedMs += n.model.LoadMs
+		e.swapMs += n.model.LoadMs
 	}
 	return e
 }

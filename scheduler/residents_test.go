@@ -56,13 +56,24 @@ func TestPlacementEvictsTheCheapest(t *testing.T) {
 	}
 }
 
+// The swap is three loads of 20 s: this model's, the other's, and this one's again.
 func TestShortQueueEvictsNoModelInUse(t *testing.T) {
-	for waiting, want := range map[int]member.ID{10_000: "b", 100_000: "a"} {
+	for waiting, want := range map[int]member.ID{5000: "b", 10_000: "a"} {
 		s := holding(used("other", 1), used("m", 1))
 		s.Nodes[1].Models[0].Waiting = waiting
 		if d, err := scheduler.Place(s, scheduler.Request{Model: "m", Tokens: 10}); err != nil || d.Node != want {
 			t.Errorf("behind %d tokens: %q, %v", waiting, d.Reason, err)
 		}
+	}
+}
+
+func TestASwapWaitsForAllWorkOfTheModelInUse(t *testing.T) {
+	s := holding(used("other", 1))
+	s.Nodes[0].Models[0].Crowded = true
+	s.Nodes[0].Models = append(s.Nodes[0].Models, scheduler.Model{Name: "other", Running: 1, Waiting: 9000, PrefillRate: scheduler.Figure{Value: 100}})
+	d, err := scheduler.Place(s, scheduler.Request{Model: "m", Tokens: 10})
+	if err != nil || d.Scores[0].QueueMs != 90_000+20_000 {
+		t.Errorf("%+v, %v; want 90 s for the other's prompt and 20 s for the load", d.Scores, err)
 	}
 }
 

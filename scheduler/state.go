@@ -356,7 +356,8 @@ type Score struct {
 	OthersMs float64 `json:"others_ms,omitempty"`
 	// LaterMs is what the conversation's later turns would lose there.
 	LaterMs float64 `json:"later_ms,omitempty"`
-	// EvictMs is the weighted reload of what loading the model there would displace.
+	// EvictMs is the weighted reload of what loading the model there would displace, and the loads of
+	// the model itself that follow from it.
 	EvictMs    float64   `json:"evict_ms,omitempty"`
 	Evicts     string    `json:"evicts,omitempty"`
 	Cached     int       `json:"cached_tokens"`

@@ -30,6 +30,7 @@ const (
 	RivalBusy
 	RivalPrefills
 	RivalEvicts
+	AtHome
 	PopularPrefix
 	LowerLatency
 
@@ -68,6 +69,7 @@ var wordings = [factorCount]struct{ header, story string }{
 	RivalBusy:          {"{rival} is busy with other models", "was chosen because {rival} was busy with other models"},
 	RivalPrefills:      {"{rival} is a prefill node", "was chosen because {rival} has the role prefill"},
 	RivalEvicts:        {"", "was chosen because {rival} would have had to unload {evicts}"},
+	AtHome:             {"the model fits beside the others there", "was chosen because the model fits beside the others there"},
 	PopularPrefix:      {"replicating a popular prefix", "was chosen so that it caches a popular prompt too"},
 	LowerLatency:       {"lower network latency", "was chosen because it is quicker to reach"},
 }

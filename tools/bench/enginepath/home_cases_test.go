@@ -82,6 +82,17 @@ func TestASecondModelTakesTheIdleCard(t *testing.T) {
 	}
 }
 
+// The two models do not fit on the card together, but its disk loads them in seconds.
+func TestTwoModelsTakeTurnsOnTheFastCard(t *testing.T) {
+	need.Slow(t)
+	h := home{machines: []machineSpec{{device: rtx4090, disk: 3e9}, {device: m4Pro}}, entry: 1, models: []*model{model27B, model8B}, context: generatedContext, unseenKV: 2 << 30}
+	coder := agent{name: "b", model: model8B, system: shortCoderPrompt, turns: slices.Repeat([]turn{{pause: 2 * time.Second, added: 3000, output: 200}}, 8)}
+	coder.turns[0].pause = 20 * time.Second
+	if got := h.run(t, []agent{shortChat(4), coder}, byTandem); got.requests[1] > 1 {
+		t.Errorf("the card and the Mac answered %v turns, want at most one on the Mac", got.requests)
+	}
+}
+
 func TestGeneratedHomesRepeatAndVary(t *testing.T) {
 	seen, splits := map[string]bool{}, 0
 	const count = 200
