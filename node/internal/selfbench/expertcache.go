@@ -18,8 +18,8 @@ const (
 	// cachePauseMax keeps the doubling of a pause from overflowing.
 	cachePauseMax = 365 * 24 * time.Hour
 	// pauseFactor is how many times its own length a trial waits for. If a pause may end at any share of
-	// its age, a request then meets one trial in four.
-	pauseFactor = 3
+	// its age, a request then meets one trial in ten. The trial is needed once, so it can wait for a real break.
+	pauseFactor = 9
 )
 
 // cacheTrial is the trial of an expert cache as releases up to 0.7.0 store it, and as a status shows it.
