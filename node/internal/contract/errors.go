@@ -1,6 +1,7 @@
 package contract
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -42,6 +43,15 @@ const CodeContextExceeded = "context_length_exceeded"
 
 // CodeUnsupported is the code of a request that an upstream cannot serve, though another may.
 const CodeUnsupported = "upstream_unsupported"
+
+// CodeNotHead is the code of a node that is not, or no longer, the head of a model's pipeline.
+const CodeNotHead = "not_pipeline_head"
+
+// IsNotHead reports whether err is a refusal with CodeNotHead.
+func IsNotHead(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Code == CodeNotHead
+}
 
 // ContextExceeded is the 400 for a prompt that does not fit. Agents know by these words,
 // those of Anthropic's and OpenAI's API, that they have to shorten the conversation.

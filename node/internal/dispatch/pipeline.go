@@ -40,7 +40,7 @@ func (dp *Dispatcher) headMoved(m reports.Target, refusal error) bool {
 		return false
 	}
 	_, lost := errors.AsType[*rpc.LostError](refusal)
-	return lost && !rpc.IsNodeFault(refusal) || rpc.IsNotHead(refusal)
+	return lost && !rpc.IsNodeFault(refusal) || contract.IsNotHead(refusal)
 }
 
 // placeOnHead is the only placement of a split model.

@@ -124,6 +124,28 @@ func TestReadyWhenTheHeadHasAnotherDefault(t *testing.T) {
 	})
 }
 
+// After a power cut, both holders begin to load their default, and one gives way.
+func TestLosingTheElectionIsNoFailedLoad(t *testing.T) {
+	household.Run(t, func(t *testing.T, h house) {
+		flags := "--stages 2 --model " + h.WriteModel("big", llama())
+		nodes := []machine{h.Add(spec{Flags: flags}), h.Add(spec{Flags: flags})}
+		for range 2 {
+			for _, n := range nodes {
+				n.Start()
+			}
+			nodes[0].Until("both are ready", func(node.Status) bool { return nodes[0].Ready() == nil && nodes[1].Ready() == nil })
+			for _, n := range nodes {
+				if failed := n.Metric(`tandem_model_loads_total{result="failed"}`); failed != 0 {
+					t.Errorf("%s counts %d failed loads", n.Name, failed)
+				}
+			}
+			for _, n := range nodes {
+				n.Kill()
+			}
+		}
+	})
+}
+
 func TestPeersThatCannotWriteCostOneReload(t *testing.T) {
 	for role, tries := range map[string]bool{"auto": true, "decode": false} {
 		t.Run(role, func(t *testing.T) {

@@ -252,7 +252,7 @@ func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes
 
 func (p *Manager) ledBy(id member.ID, m models.Model) error {
 	err := contract.Busy(http.StatusServiceUnavailable, time.Second, "node %s %s %s; try again", p.fleet.Name(id), rpc.LeadsPipeline, m.Name)
-	err.Code = rpc.CodeNotHead
+	err.Code = contract.CodeNotHead
 	return err
 }
 

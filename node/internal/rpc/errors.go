@@ -125,13 +125,10 @@ func (e *PullingError) Matches(name string) bool {
 	return name == e.Ref || err == nil && full != ""
 }
 
-// The codes of refusals that are no fault of their node.
-const (
-	CodeNotHead  = "not_pipeline_head" // it is not, or no longer, the head of the pipeline
-	codeStopping = "stopping"
-)
+// codeStopping is, like contract.CodeNotHead, the code of a refusal that is no fault of its node.
+const codeStopping = "stopping"
 
-// LeadsPipeline is in the text of CodeNotHead, by which older nodes recognize it.
+// LeadsPipeline is in the text of contract.CodeNotHead, by which older nodes recognize it.
 const LeadsPipeline = "leads the pipeline of"
 
 // Stopping is the Response of a node that gives a request back.
@@ -144,15 +141,9 @@ func (r Response) Lost(node member.ID) *LostError {
 	case r.Moved == MovedStopping:
 		r.Code = codeStopping
 	case strings.Contains(r.Moved, LeadsPipeline):
-		r.Code = CodeNotHead
+		r.Code = contract.CodeNotHead
 	}
 	return &LostError{Node: node, Err: DeclinedError(r.Moved), Code: r.Code}
-}
-
-// IsNotHead reports whether err is a refusal with CodeNotHead.
-func IsNotHead(err error) bool {
-	e, ok := errors.AsType[*contract.Error](err)
-	return ok && e.Code == CodeNotHead
 }
 
 const codeRemoved = "model_removed"
@@ -196,8 +187,8 @@ func Declined(model string, err error) Response {
 	if errors.As(err, &full) || IsPaused(err) {
 		return Response{Refused: AsAPIError(model, err)}
 	}
-	if IsNotHead(err) {
-		return Response{Moved: err.Error(), Code: CodeNotHead}
+	if contract.IsNotHead(err) {
+		return Response{Moved: err.Error(), Code: contract.CodeNotHead}
 	}
 	return Response{Moved: err.Error()}
 }

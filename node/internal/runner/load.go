@@ -12,6 +12,7 @@ import (
 	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
+	"tandem/node/internal/contract"
 	"tandem/node/internal/engines"
 	"tandem/node/internal/event"
 	"tandem/node/internal/kvcache"
@@ -98,7 +99,9 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 			return nil, rn.errFileChanged(spec.Model)
 		}
 		err = fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
-		rn.env.Events.Emit(event.ModelFailed{Model: spec.Name, Error: err.Error()})
+		if !contract.IsNotHead(err) { // another node loads it
+			rn.env.Events.Emit(event.ModelFailed{Model: spec.Name, Error: err.Error()})
+		}
 		return nil, err
 	}
 	m.Since = time.Now()
