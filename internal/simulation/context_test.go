@@ -69,15 +69,23 @@ func TestALongContextBorrowsAnIdleGPU(t *testing.T) {
 	})
 }
 
-// The machines come back a few seconds apart, and the first request is for a title.
+// The machines come back together or a few seconds apart, and the first request is for a title.
 func TestAfterARestartOneLoadServesTheDay(t *testing.T) {
+	t.Run("one has the model", func(t *testing.T) { testSecondDay(t, false, 5*time.Second) })
+	t.Run("both have it", func(t *testing.T) { testSecondDay(t, true, 5*time.Second) })
+	t.Run("both have it, and start together", func(t *testing.T) { testSecondDay(t, true, 0) })
+}
+
+func testSecondDay(t *testing.T, shared bool, gap time.Duration) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		model := gguftest.Model{Arch: "llama", Layers: 8, Embedding: 128, Heads: 4, KVHeads: 4, HeadDim: 256, FF: 2048,
 			Context: 32768, Template: gguftest.ChatML, Type: gguf.Q8_0}
 		spec := household.Spec{GPU: (gpuReserveMiB + 450) << 20, Link: memnet.Link{BitsPerSecond: 10e9, Latency: 5 * time.Microsecond}}
 		spec.Flags = "--model " + h.WriteModel("m", model.Bytes())
 		desk := h.Start(spec)
-		spec.Flags = "--model tandem-tiny"
+		if !shared {
+			spec.Flags = "--model tandem-tiny"
+		}
 		attic := h.Start(spec)
 		h.Settle()
 		ask := func(tokens int) (stages string) {
@@ -99,13 +107,16 @@ func TestAfterARestartOneLoadServesTheDay(t *testing.T) {
 
 		desk.Shutdown()
 		attic.Shutdown()
-		before := len(desk.Loads())
+		before, beside := len(desk.Loads()), len(attic.Loads())
 		desk.Start()
-		time.Sleep(5 * time.Second)
+		time.Sleep(gap)
 		attic.Start()
 		time.Sleep(time.Minute)
 		if second, loads := day(), desk.Loads()[before:]; first == "" || second != first || len(loads) != 1 {
 			t.Errorf("stages %q, and on the second day %q after %d loads", first, second, len(loads))
+		}
+		if loads := len(attic.Loads()) - beside; shared && loads != 1 {
+			t.Errorf("%d loads on the other machine", loads)
 		}
 	})
 }

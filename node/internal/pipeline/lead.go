@@ -62,9 +62,8 @@ func (p *Manager) load(ctx context.Context, m models.Model, need int) (_ *head.B
 	suspect, failed := map[member.ID]bool{}, map[member.ID]error{}
 	defer func() {
 		f := p.file(m)
-		if optional && err != nil && !errors.Is(err, runner.ErrNotSplit) && caller.Err() == nil {
-			p.env.Log.Warn("the pipeline did not load; this node runs the model alone", "model", m.Name, "error", err)
-			err = runner.ErrNotSplit
+		if optional && err != nil && caller.Err() == nil {
+			err = p.withoutPipeline(caller, m, err)
 		}
 		if err != nil && !errors.Is(err, runner.ErrNotSplit) && ctx.Err() == nil && len(failed) > 0 && p.runner.Readiness.IsDefault(m.Name) {
 			p.runner.Readiness.SetReady(err) // serveDefault tries again
@@ -125,6 +124,27 @@ func (p *Manager) load(ctx context.Context, m models.Model, need int) (_ *head.B
 		}
 		suspect[id] = true
 	}
+}
+
+// withoutPipeline is the outcome of a load that has opened no pipeline, for a model that also fits this node alone.
+// A starting node leaves its default to another node's pipeline in which it has a stage: the whole model would evict that.
+func (p *Manager) withoutPipeline(ctx context.Context, m models.Model, err error) error {
+	if p.runner.Readiness.IsDefault(m.Name) && p.runner.Readiness.Ready() != nil {
+		if contract.IsNotHead(err) { // the refusal can overtake the head's report
+			poll(ctx, reconnectTime, func() bool { return p.Find(m.Digest) != nil })
+		}
+		isHere := func(s contract.Stage) bool { return member.ID(s.NodeID) == p.self() }
+		peers := p.peers()
+		if id, led := elect(peers, m.Digest); led && id != p.self() {
+			if d := peers[id].Load.Stages.Heads[m.Digest]; d != nil && slices.ContainsFunc(d.Stages, isHere) {
+				return p.ledBy(id, m)
+			}
+		}
+	}
+	if !errors.Is(err, runner.ErrNotSplit) {
+		p.env.Log.Warn("the pipeline did not load; this node runs the model alone", "model", m.Name, "error", err)
+	}
+	return runner.ErrNotSplit
 }
 
 // withReconnecting adds to peers those whose reports have only just stopped, as after a rotation of

@@ -167,8 +167,10 @@ func (w *watcher) serveDefault(ctx context.Context) {
 	}
 	head, split := w.Head(reports.Target{Model: m, Local: true})
 	switch d := w.Find(m.Digest); {
-	case d != nil && d.State == "ready", w.sleeps(m), !split: // or a node has joined that holds it whole
+	case d != nil && d.State == "ready", w.sleeps(m), !split && d == nil: // or a node has joined that holds it whole
 		w.runner.Readiness.SetReady(nil)
+	case !split: // a request would load it whole, and evict this node's stage
+		w.runner.Readiness.SetReady(fmt.Errorf("node %s is loading the pipeline of %s", d.Head, m.Name))
 	case offer != nil && offer.Err != nil:
 		w.runner.Readiness.SetReady(offer.Err)
 	case head != w.self() && d == nil && w.peers()[head].Load.Ready:
