@@ -32,9 +32,9 @@ func Place(s State, r Request) (Decision, error) {
 	c := newCosts(&s, &r, f.nodes)
 	c.shorten()
 	scores := c.all()
-	c.chargeLeavingHome(scores)
 	neighbours := c.neighbours()
 	bestLater := c.addLaterTurns(scores, neighbours)
+	c.chargeLeavingHome(scores)
 	c.markAffinity(scores)
 	chosen := s.choose(scores, r.Seed)
 
