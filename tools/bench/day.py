@@ -51,7 +51,8 @@ def needs(run: Run) -> tuple[float, float]:
     kv = 2 * work.longest * KIB_PER_TOKEN[work.model] / 2**20 + 4 if run.mode == "days" else 0.5
     if run.setup.program == "llama-server":
         return 3, 0
-    return len(run.setup.machines) * 0.7 + min(kv, 2 * len(run.setup.machines)), kv
+    tier = int(re.findall(r"--kv-ram[ =](\d+)GiB", f"--kv-ram 2GiB {run.setup.flags}")[-1])
+    return len(run.setup.machines) * 0.7 + min(kv, tier * len(run.setup.machines)), kv
 
 
 class Bench:
