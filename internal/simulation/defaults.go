@@ -197,14 +197,18 @@ func (w *world) firstModels(n *host) (names []string) {
 
 // restartAll changes the data of the nodes that respond, while they are all stopped.
 func (w *world) restartAll(change func(*host)) {
-	running := slices.DeleteFunc(slices.Clone(w.nodes), func(n *host) bool { return !w.attend(n) })
-	for _, n := range slices.Backward(running) {
-		w.changeProcess(n, Shutdown)
+	// One at a time, because a machine can fall asleep while another is being woken.
+	var stopped []*host
+	for _, n := range slices.Backward(w.nodes) {
+		if w.attend(n) {
+			w.changeProcess(n, Shutdown)
+			stopped = append(stopped, n)
+		}
 	}
 	for _, n := range w.nodes {
 		n.Spec.Flags = strings.Replace(n.Spec.Flags, release6Flags, "", 1)
 	}
-	for _, n := range running {
+	for _, n := range slices.Backward(stopped) {
 		change(n)
 		w.changeProcess(n, Start)
 	}
