@@ -17,7 +17,7 @@ from localnode import LocalNode, await_peer
 from pipeline import complete, require, stage_nodes
 from sweep import RUN, prepare
 
-PROMPT, CHECKPOINT = 100, 64  # tokens
+PROMPT, CHECKPOINT = 300, 256  # tokens; with experts, an earlier checkpoint is not worth its own pass
 
 
 def generate(only: str, work: Path) -> list[Path]:
