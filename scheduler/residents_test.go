@@ -104,6 +104,9 @@ func onGPU(r scheduler.Occupant, gibs int64) scheduler.Occupant {
 
 func TestStagesAvoidModelsInUse(t *testing.T) {
 	previous := []scheduler.Stage{{Node: "0", To: 40}, {Node: "1", From: 40, To: 80}}
+	unasked, asked := onGPU(used("chat", 0), 20), onGPU(used("chat", 1), 20)
+	unasked.Loading = true // as the default model of a node that has just started
+	asked.Loading = true
 	for _, c := range []struct {
 		sizes        []int64
 		onFirst      scheduler.Occupant
@@ -113,6 +116,8 @@ func TestStagesAvoidModelsInUse(t *testing.T) {
 		{[]int64{24, 24, 24}, onGPU(used("chat", 5), 20), nil, "b:40 c:40", "avoids evicting chat"},
 		{[]int64{24, 24, 24}, onGPU(used("chat", 5), 20), previous, "b:40 c:40", "avoids evicting chat"},
 		{[]int64{24, 24, 24}, onGPU(used("chat", 0), 20), previous, "a:40 b:40", ", evicts chat"},
+		{[]int64{24, 24, 24}, unasked, previous, "a:40 b:40", ", evicts chat"},
+		{[]int64{24, 24, 24}, asked, previous, "b:40 c:40", "avoids evicting chat"},
 		{[]int64{24, 24}, onGPU(used("chat", 5), 5), nil, "b:44 a:36", "avoids evicting chat"},
 		{[]int64{24, 24}, onGPU(used("chat", 5), 20), nil, "a:40 b:40", ", evicts chat"},
 		{[]int64{24, 24, 12, 12}, onGPU(used("chat", 5), 23), nil, "b:36 c:22 d:22", "avoids evicting chat"},

@@ -146,8 +146,14 @@ class Scenario:
         before = self.check(self.long, complete(self.nodes["entry"], self.long))
         for node in self.nodes.values():
             node.stop()
-        for node in self.nodes.values():
+        # The head plans as soon as its last stage is back, which is then still loading its own default model.
+        late = next(self.nodes[name] for name in stage_nodes(before.stages) if name in ("c", "d"))
+        others = [node for node in self.nodes.values() if node is not late]
+        for node in others:
             node.launch()
+        for node in others:
+            node.wait("it listens", bool)
+        late.launch()
         self.settle()
         after = self.check(self.long, complete(self.nodes["entry"], self.long))
         require(after.stages == before.stages and after.cached_tokens >= 0.95 * after.prompt_tokens, f"{before}, then {after}")
