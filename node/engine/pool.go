@@ -536,7 +536,7 @@ func (p *Pool) stopAll() {
 func (p *Pool) Crowded(memory Memory, have int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !p.mu.fits(space(memory, true), have, func(m *pooled) bool { return m.state == poolLoading || m.leases > m.borrowed })
+	return !p.mu.fits(space(memory, true), have, func(m *pooled) bool { return m.state == poolLoading || m.busy() })
 }
 
 // Capacity is the memory that all engines of the pool may take together, in bytes.

@@ -184,8 +184,8 @@ func (rt *Router) stateLocked(m reports.Target, now time.Time) scheduler.State {
 		node := scheduler.Node{ID: id, Name: v.member.Name, State: v.member.State, Role: v.member.Role, Fixed: v.load.Fixed, GoodAge: now.Sub(v.good)}
 		node.PrefixBytes = v.load.KVCapacity.PrefixBytes(kvstore.AnyTier)
 		node.Memory, node.Paused = *v.load.Memory, v.load.Paused
-		if v.load.Taking != "" { // it finishes what it has of its old part
-			node.Role, node.Fixed = v.load.Taking, true
+		if v.load.Taking != "" { // it is priced by its new role while it finishes the work of the old one
+			node.Role = v.load.Taking
 		}
 		if v.mark.Kind != scheduler.NoMark {
 			node.Mark = v.mark

@@ -29,6 +29,16 @@ func (v *view) splits(digest string) bool {
 	return v.load.Stages != nil && slices.Contains(v.load.Stages.Splits, digest)
 }
 
+func (v *view) leadsAny() bool {
+	return v.load.Stages != nil && len(v.load.Stages.Heads) > 0 && presence.Of(v.member.State).Responds
+}
+
+// hasStageOn reports whether a view that leadsAny leads a model's pipeline, with a stage on a node.
+func (v *view) hasStageOn(node member.ID, digest string) bool {
+	p := v.load.Stages.Heads[digest]
+	return p != nil && slices.ContainsFunc(p.Stages, func(s contract.Stage) bool { return member.ID(s.NodeID) == node })
+}
+
 // IsSplit reports whether a model runs as a pipeline, or did before some of its stages fell asleep.
 func (fl *Fleet) IsSplit(digest string) bool {
 	fl.mu.Lock()

@@ -127,15 +127,21 @@ func (rt *Router) currentLocked(v *view, l *reports.ModelLoad, name, model strin
 	return m
 }
 
-// computingLocked are the models of a node, besides that of a request, that compute there.
+// computingLocked are the models of a node, besides that of a request, that compute there. Only a
+// pipeline's head reports its requests, but they keep the nodes of all stages busy.
 func (rt *Router) computingLocked(v *view, besides *reports.ModelLoad, now time.Time) (out []scheduler.Model) {
-	for i := range v.load.Models {
-		l := &v.load.Models[i]
-		if l == besides || l.Running+l.Queued == 0 {
+	for _, owner := range rt.mu.views {
+		if owner != v && !owner.leadsAny() {
 			continue
 		}
-		if m := rt.currentLocked(v, l, "another: "+l.Name, l.Key(), now); m.Running+m.Queued+m.Sent > 0 {
-			out = append(out, m)
+		for i := range owner.load.Models {
+			l := &owner.load.Models[i]
+			if l == besides || l.Running+l.Queued == 0 || owner != v && !owner.hasStageOn(v.member.ID, l.Digest) {
+				continue
+			}
+			if m := rt.currentLocked(owner, l, "another: "+l.Name, l.Key(), now); m.Running+m.Queued+m.Sent > 0 {
+				out = append(out, m)
+			}
 		}
 	}
 	return out

@@ -13,8 +13,8 @@ import (
 )
 
 // Roles is the part that this node has, and how it comes to another one: it tells the
-// others which, which give it nothing new of its old part, finishes what it has, and
-// then takes it. Nothing that runs is cut off.
+// others, which route by the new role from then on, finishes what it has, and then takes
+// it. Nothing that runs is cut off.
 //
 // The role follows from the last plan, the members and what this node knows of itself:
 // it needs no leader, and holds without one.
