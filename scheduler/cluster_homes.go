@@ -104,8 +104,8 @@ func (f *field) keepHomes(h *Home, optional bool) {
 }
 
 // chargeLeavingHome is keepHomes as a price. The load at home happens once, and only later if the request
-// goes elsewhere, so the nodes at which models would swap pay for it too. They also get no credit for later
-// turns, which are a forecast. So they win only if this very request, with its swap, is faster than at home.
+// goes elsewhere, so the nodes at which models would swap pay for it too. The later turns of a new
+// conversation are a guess, and earn them no credit: its first request must be faster with the swap.
 func (c *costs) chargeLeavingHome(scores []Score) {
 	h := c.r.Home
 	if h == nil {
@@ -119,7 +119,10 @@ func (c *costs) chargeLeavingHome(scores []Score) {
 	onceMs := scores[home].wakeMs + scores[home].loadMs + scores[home].EvictMs
 	for i, n := range c.nodes {
 		if h.displacesAt(n) || h.Due && !loaded && i != home {
-			credit := max(0, scores[home].LaterMs-scores[i].LaterMs)
+			var credit float64
+			if c.r.Conversation.Turns == 0 {
+				credit = max(0, scores[home].LaterMs-scores[i].LaterMs)
+			}
 			scores[i].EvictMs += onceMs
 			scores[i].LaterMs += credit
 			scores[i].Cost += onceMs + credit

@@ -139,16 +139,24 @@ func TestOnlyAFasterSwapTakesAnotherModelsHome(t *testing.T) {
 	for _, tt := range []struct {
 		tokens    int
 		macLoadMs float64
-		turns     float64
+		turns     scheduler.Conversation
 		want      member.ID
-	}{{20_000, 5000, 0, "card"}, {20_000, 0, 0, "card"}, {1000, 0, 0, "mac"}, {1000, 60_000, 0, "mac"}, {1000, 0, 20, "mac"}} {
+	}{
+		{tokens: 20_000, macLoadMs: 5000, want: "card"},
+		{tokens: 20_000, want: "card"},
+		{tokens: 1000, want: "mac"},
+		{tokens: 1000, macLoadMs: 60_000, want: "mac"},
+		{tokens: 1000, turns: scheduler.Conversation{LaterTurns: 20, TurnTokens: 8000}, want: "mac"},
+		{tokens: 1000, turns: scheduler.Conversation{Turns: 2, LaterTurns: 12, TurnTokens: 8000}, want: "card"},
+		{tokens: 1000, turns: scheduler.Conversation{Turns: 2, LaterTurns: 12, TurnTokens: 2000}, want: "mac"},
+	} {
 		chat := scheduler.Occupant{Name: "chat", Kind: scheduler.OccupantModel, Planned: true, Demand: 0.01, GPUBytes: 15 * gib, LoadMs: 7000}
 		s := scheduler.State{Entry: "card", Nodes: []scheduler.Node{
 			{ID: "card", State: member.Alive, Models: []scheduler.Model{{Name: "m", Ready: true, LoadMs: 2000, Evicts: []scheduler.Occupant{chat}, PrefillRate: scheduler.Figure{Value: 4000}}}},
 			{ID: "mac", State: member.Alive, Models: []scheduler.Model{{Name: "m", Ready: true, LoadMs: tt.macLoadMs, PrefillRate: scheduler.Figure{Value: 400}}}},
 		}}
 		home := &scheduler.Home{Parts: []scheduler.HomePart{{Node: "mac"}}}
-		r := scheduler.Request{Model: "m", Tokens: tt.tokens, Home: home, Conversation: scheduler.Conversation{LaterTurns: tt.turns}}
+		r := scheduler.Request{Model: "m", Tokens: tt.tokens, Home: home, Conversation: tt.turns}
 		if d, err := scheduler.Place(s, r); err != nil || d.Node != tt.want {
 			t.Errorf("%+v: %s, %v", tt, d.Reason, err)
 		}

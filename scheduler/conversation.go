@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"tandem/cluster/member"
 	"tandem/internal/capacity"
@@ -18,7 +19,7 @@ import (
 // Neighbours are the other requests that usually run on the node. Each slows the turn down, and is
 // slowed down as much, hence the 2. If the best node can prefetch the KV while the conversation goes on,
 // only the turns until then count. Where a load would displace a model in use, the two take turns: swap
-// is both their loads, for the share of the turns that meet a neighbour.
+// is both their loads. Their requests need not overlap for that.
 //
 // Example: two agents share a node, and an equal one is idle. A turn prefills for 3 s and decodes for 7 s.
 // A neighbour stalls it while it prefills, which is 0.3 of the time, and its stream adds 0.1: a turn costs
@@ -105,12 +106,14 @@ func (c *costs) outlooks(scores []Score, averages map[member.ID]float64) []outlo
 		if s := &scores[i]; s.remoteGain > 0 && added >= c.s.Tuning.FetchTokens { // the same peer will prefill those too
 			peer := c.candidateAt(c.s.indexOf(s.source))
 			peerMs := peer.model.prefillMs(c.known(peer).rate, c.r.Tokens, c.r.Tokens+added)
-			o.prefillMs = min(o.prefillMs, (1-s.remoteGain)*o.prefillMs+peerMs) // the wait, and the time that it takes from the peer
+			// What the peer has cached shortens only this prompt, and its other requests delay the later ones.
+			waitMs := max((1-s.remoteGain)*o.prefillMs, peerMs) * (1 + averages[peer.node.ID])
+			o.prefillMs = min(o.prefillMs, waitMs+peerMs) // the wait, and the time that it takes from the peer
 		}
 		o.decodeMs = float64(c.r.Expected) * paceAt(k.decode, 1)
-		evicted, meetings := c.eviction(n), min(1, max(averages[n.node.ID], c.requests(n)))
+		evicted := c.eviction(n)
 		o.evictMs = evicted.WantedMs
-		o.swapMs = max(0, meetings*evicted.swapMs-o.evictMs/v.LaterTurns)
+		o.swapMs = max(0, evicted.swapMs-o.evictMs/v.LaterTurns)
 		takesTurns := evicted.swapMs > 0 || n.model.Crowded
 		o.open = !n.model.GPUTaken && presence.Of(n.node.State).TakesRequests && n.node.Role != member.Prefill
 		if o.open && !takesTurns {
@@ -138,17 +141,27 @@ func (c *costs) outlooks(scores []Score, averages map[member.ID]float64) []outlo
 			o.neighbours = max(o.neighbours, c.requests(n))
 		}
 	}
-	// Many turns would multiply the error of a measured rate, so similar speeds count as equal.
-	for i := range all {
-		o := &all[i]
-		if o.prefillMs <= prefillMin*(1+c.s.Tuning.Stay) {
-			o.prefillMs = min(o.prefillMs, prefillMin)
-		}
-		if o.decodeMs <= decodeMin*(1+c.s.Tuning.Stay) {
-			o.decodeMs = min(o.decodeMs, decodeMin)
-		}
+	// Many turns would multiply the error of a measured rate, so speeds count as equal if they are
+	// similar to the best, or to that of the conversation's node.
+	c.level(all, prefillMin, decodeMin)
+	if at := slices.IndexFunc(c.nodes, func(n candidate) bool { return n.node.ID == v.Node }); at >= 0 {
+		c.level(all, all[at].prefillMs, all[at].decodeMs)
 	}
 	return all
+}
+
+// level replaces the times that are within Tuning.Stay of these.
+func (c *costs) level(all []outlook, prefillMs, decodeMs float64) {
+	similar := func(a, b float64) bool { return max(a, b) <= min(a, b)*(1+c.s.Tuning.Stay) }
+	for i := range all {
+		o := &all[i]
+		if similar(o.prefillMs, prefillMs) {
+			o.prefillMs = prefillMs
+		}
+		if similar(o.decodeMs, decodeMs) {
+			o.decodeMs = decodeMs
+		}
+	}
 }
 
 // addLaterTurns adds the term "later" to the scores, and returns the index of the best node for later

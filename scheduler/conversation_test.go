@@ -56,12 +56,12 @@ func TestLaterTurns(t *testing.T) {
 		{"a model in use that loads slowly is not evicted", func(s *scheduler.State, _ *scheduler.Conversation) {
 			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other", Demand: 0.01, LoadMs: 30_000}}
 		}, "desk", "", 0},
-		{"one that loads quickly is", func(s *scheduler.State, _ *scheduler.Conversation) {
+		{"one that loads quickly is", func(s *scheduler.State, v *scheduler.Conversation) {
+			v.LaterTurns = 12
 			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other", Demand: 0.01, GPUBytes: 15 * gib, LoadMs: 2000}}
-		}, "attic", "", 48_000},
-		{"but not if the two would swap in every turn", func(s *scheduler.State, v *scheduler.Conversation) {
-			attic(s).LoadMs, attic(s).Evicts = 5000, []scheduler.Occupant{{Name: "other", Demand: 0.01, LoadMs: 5000}}
-			v.Neighbours["attic"] = 1
+		}, "attic", "", 96_000 - (12*2001 - 4001)}, // twelve swaps, less what the term "evict" has of them
+		{"but not if a swap takes longer than a turn gains", func(s *scheduler.State, _ *scheduler.Conversation) {
+			attic(s).LoadMs, attic(s).Evicts = 6000, []scheduler.Occupant{{Name: "other", Demand: 0.01, LoadMs: 6000}}
 		}, "desk", "", 0},
 		{"an unused one is", func(s *scheduler.State, _ *scheduler.Conversation) {
 			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other"}}
@@ -73,6 +73,12 @@ func TestLaterTurns(t *testing.T) {
 		{"a measured rate is a fifth off", func(s *scheduler.State, _ *scheduler.Conversation) {
 			s.Nodes[1].Models[0].Running = 0
 			attic(s).PrefillRate.Value = 1200
+		}, "desk", "", 0},
+		{"also beside a third node that is far better, but busy", func(s *scheduler.State, _ *scheduler.Conversation) {
+			s.Nodes[1].Models[0].Running = 0
+			attic(s).Decode = []scheduler.Pace{{Streams: 1, Ms: 30}}
+			shed := scheduler.Model{Name: "m", Ready: true, Slots: 1, Running: 1, PrefillRate: attic(s).PrefillRate, Decode: []scheduler.Pace{{Streams: 1, Ms: 20}}}
+			s.Nodes = append(s.Nodes, scheduler.Node{ID: "shed", State: member.Alive, Models: []scheduler.Model{shed}})
 		}, "desk", "", 0},
 		{"an idle node is twice as fast", func(s *scheduler.State, v *scheduler.Conversation) {
 			s.Nodes[1].Models[0].Running, v.MayPrefetch = 0, true
@@ -90,5 +96,22 @@ func TestLaterTurns(t *testing.T) {
 		if later := d.Scores[1].LaterMs; d.Node != c.node || d.Prefetch != c.prefetch || math.Abs(later-c.laterOnDeskMs) > 1 {
 			t.Errorf("%s: later turns cost %.0f ms on desk, want %.0f; %s", c.name, later, c.laterOnDeskMs, d.Reason)
 		}
+	}
+}
+
+// attic decodes a third faster and prefills half as fast. It gets this prompt quickly only because desk has
+// cached most of it, which is no gain for later turns.
+func TestACachedPromptPromisesNoFasterRemotePrefills(t *testing.T) {
+	s := deskAndAttic(40, 45)
+	s.Transfers = true
+	s.Nodes[1].Models[0].Running = 0
+	attic := &s.Nodes[0].Models[0]
+	attic.PrefillRate.Value = 500
+	attic.Decode = []scheduler.Pace{{Streams: 1, Ms: 30}}
+	d, err := scheduler.Place(s, scheduler.Request{Model: "m", Tokens: 40_000, Expected: 200, BlockTokens: 100, BytesPerToken: 1,
+		Holdings:     []scheduler.Holding{{Node: "desk", Run: 370, Resident: 370}},
+		Conversation: scheduler.Conversation{Turns: 3, LaterTurns: 12, TurnTokens: 3000, Node: "desk"}})
+	if err != nil || d.Node != "desk" || d.Scores[1].LaterMs != 0 {
+		t.Errorf("%s, %+v, %v", d.Reason, d.Scores, err)
 	}
 }
