@@ -74,6 +74,9 @@ type LoadOptions struct {
 	// CPUExperts keeps the routed experts of the first CPUExperts layers in host
 	// memory; -1: of all layers. The rest of those layers follows GPULayers.
 	CPUExperts int
+	// ExpertsRead is the share of a layer's routed experts that one token reads; 0: not known. With it,
+	// a worker lets the CPU compute its experts for larger batches; see Info.HostBatch.
+	ExpertsRead float64
 	// UnmappedBytes, unless 0, makes the stock engine read the weights instead of mapping them.
 	// It is the size of those that stay in host memory.
 	UnmappedBytes int64

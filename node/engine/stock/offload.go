@@ -5,18 +5,20 @@ import "C"
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"tandem/internal/platform"
+	"tandem/node/engine/internal/loading"
 )
 
 // outputPattern matches the output layer, which may be a copy of the token embeddings.
 const outputPattern = `^(output|output_norm|token_embd)\.`
 
 // offloadBatch is the least batch for which ggml copies the host's weights to a GPU.
-const offloadBatch = 32
+var offloadBatch = loading.OffloadBatch(os.Getenv)
 
 // loadModeNone reads the weights. Those on the host then get the GPU's page-locked buffers.
 const loadModeNone = 0

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"os"
 	"os/exec"
 	"slices"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/loading"
 	"tandem/node/internal/layout"
 )
 
@@ -109,6 +111,7 @@ func portable(o engine.LoadOptions) *engine.LoadOptions {
 
 func (d *driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
 	cards := d.inventory.Load().forLoad(o)
+	cards.env = slices.Concat(cards.env, loading.OffloadEnv(o, os.Getenv))
 	p, r, err := launch(ctx, cards.config(d.config), loadLimit*d.config.StallTime, &request{Op: opLoad, Options: cards.options(o)})
 	if err != nil {
 		return nil, cards.explain(err)

@@ -355,6 +355,7 @@ func (ls *Layouts) engineOptions(m models.Model, spec engine.Spec) engine.LoadOp
 		o.MTP = f.mtp
 	}
 	o.KeepMapped = f.geometry.LazyBytes > 0
+	o.ExpertsRead = f.geometry.ExpertsRead
 	return f.faults.restrict(o)
 }
 

@@ -61,6 +61,7 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 	r.FewestGPUs = o.SplitMode == "layer"
 	r.NoOverlap = !e.Overlaps() || o.Stage.Rank || whole.Info.ExpertsUsed > 0 // a stage would read all experts for each piece of a step
 	o.MTP = stage.MTP
+	o.ExpertsRead = r.Geometry.ExpertsRead
 	if r.Geometry.MTP == (layout.MTPGeometry{}) && stage.To == m.Layers && m.Rank == nil {
 		r.Geometry.MTP = want.MTP
 	}

@@ -163,6 +163,7 @@ static device * cpu;
 static buffer_type pinned_type;
 static stream * streams;
 static bool timed, discrete, late, may_be_hollow;
+static int offload_batch;
 static _Atomic int hollow; // the number of buffers that make the process so
 static int own_process;
 static double pace, disk_bandwidth, network_bandwidth;
@@ -1035,7 +1036,7 @@ static bool supports(card * c, tensor * t) {
 // takes_over is CUDA's rule for operations on weights in host memory.
 static bool takes_over(card * c, tensor * t) {
     int64_t tokens = is(t, "MUL_MAT") ? t->ne[1] : is(t, "MUL_MAT_ID") || is(t, "ROPE") ? t->ne[2] : rows(t);
-    return discrete && tokens >= 32 && !is(t, "GET_ROWS");
+    return discrete && tokens >= offload_batch && !is(t, "GET_ROWS");
 }
 
 static void memory(card * c, size_t * free, size_t * total) {
@@ -1147,6 +1148,7 @@ static void set_up(registry * last) {
     cpu_new_backend = cpu->new_backend;
     timed = !is_set("TIMED_GPUS", "");
     discrete = timed || is_set("FAULTY_GPU_KIND", "discrete");
+    offload_batch = atoi(getenv("GGML_OP_OFFLOAD_MIN_BATCH") ?: "32"); // once, as in ggml-cuda.cu
     int n = 1;
     if (timed) {
         n = keep_visible(parse_cards(getenv("TIMED_GPUS")));
