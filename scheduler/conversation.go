@@ -93,6 +93,9 @@ func (c *costs) neighbours() map[member.ID]float64 {
 	return averages
 }
 
+// lasting is the part of an average of neighbours that is no coincidence.
+func lasting(average float64) float64 { return max(0, average-coincidence) / (1 - coincidence) }
+
 // outlooks describes later turns on each of c.nodes.
 func (c *costs) outlooks(scores []Score, averages map[member.ID]float64) []outlook {
 	v := &c.r.Conversation
@@ -107,7 +110,7 @@ func (c *costs) outlooks(scores []Score, averages map[member.ID]float64) []outlo
 			peer := c.candidateAt(c.s.indexOf(s.source))
 			peerMs := peer.model.prefillMs(c.known(peer).rate, c.r.Tokens, c.r.Tokens+added)
 			// What the peer has cached shortens only this prompt, and its other requests delay the later ones.
-			waitMs := max((1-s.remoteGain)*o.prefillMs, peerMs) * (1 + averages[peer.node.ID])
+			waitMs := max((1-s.remoteGain)*o.prefillMs, peerMs) * (1 + lasting(averages[peer.node.ID]))
 			o.prefillMs = min(o.prefillMs, waitMs+peerMs) // the wait, and the time that it takes from the peer
 		}
 		o.decodeMs = float64(c.r.Expected) * paceAt(k.decode, 1)
@@ -134,7 +137,7 @@ func (c *costs) outlooks(scores []Score, averages map[member.ID]float64) []outlo
 
 		// The conversation leaves only a node that is busy now, and only for one that is idle now.
 		// Otherwise two neighbours could both leave, and meet again.
-		o.neighbours = max(0, averages[n.node.ID]-coincidence) / (1 - coincidence)
+		o.neighbours = lasting(averages[n.node.ID])
 		if n.node.ID == v.Node {
 			o.neighbours = min(o.neighbours, c.requests(n))
 		} else if v.Node != "" {
