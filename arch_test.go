@@ -118,7 +118,7 @@ var mayImport = map[string][]string{
 	"tandem/node/engine/stagetest":         {parts + "pipeline/group", parts + "pipeline/wire", "tandem/node/engine", "tandem/node/engine/enginetest", "tandem/node/models", "tandem/node/models/gguf", "tandem/node/models/gguf/gguftest", "tandem/node/models/slice"},
 	"tandem/node/engine/stock":             {parts + "layout", parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/draft", "tandem/node/engine/install", "tandem/node/engine/internal/bulk", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/graphcut", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/stageio", "tandem/node/media", "tandem/node/models/gguf", "tandem/node/models/slice"},
 	"tandem/node/engine/stock/stocktest":   {"tandem/internal/need", "tandem/node/engine/install"},
-	"tandem/node/engine/worker":            {parts + "layout", "tandem/node/engine", "tandem/node/engine/internal/bulk"},
+	"tandem/node/engine/worker":            {parts + "layout", "tandem/node/engine", "tandem/node/engine/internal/bulk", "tandem/node/engine/internal/loading"},
 	"tandem/node/media":                    {},
 	"tandem/node/models/slice":             {"tandem/node/models/gguf"},
 	"tandem/tools/bench/q4model":           {"tandem/node/models/gguf/gguftest"},
