@@ -122,9 +122,11 @@ class Scenario:
         first = self.add("a", "--memory-limit", limit, "--model", self.args.model)
         first.wait("it names the missing memory", lambda s: "is missing" in s["node"].get("reason", ""))
         self.add("entry", "--join", first.gossip, "--stages", "off", "--model", "tandem-tiny")
-        for name, model in (("b", self.args.model), ("c", "tandem-tiny"), ("d", "tandem-tiny")):
-            self.add(name, "--join", first.gossip, "--memory-limit", limit, "--model", model)
-        self.settle()
+        # The spare joins a running pipeline. In a first plan, four stages can be predicted to be as fast as three.
+        for joining in {"b": self.args.model, "c": "tandem-tiny"}, {"d": "tandem-tiny"}:
+            for name, model in joining.items():
+                self.add(name, "--join", first.gossip, "--memory-limit", limit, "--model", model)
+            self.settle()
 
     def equality(self) -> None:
         entries = list(self.nodes.values())
