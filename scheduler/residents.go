@@ -145,7 +145,9 @@ func (all Residency) reload(v Occupant, going ...Occupant) (ms, weight float64) 
 		}
 	}
 	others = max(0, others) // the parts of a pipeline are no copies
-	if v.Busy {             // a load alone is no demand: the request that began it, if any, has been counted
+
+	// A load alone is no demand: the request that began it, if any, has been counted.
+	if v.Busy {
 		v.Demand = max(v.Demand, 1.0/DemandSeconds)
 	}
 	// A copy is missed by what its requests add to those of the copies that stay.
