@@ -15,6 +15,9 @@ const (
 // FirstPrompt is the tokens of a coding agent's first request, with which a model without a history is planned.
 const FirstPrompt = 20000
 
+// MostSpeed is the share of its speed that a model keeps up to the context that agents are told.
+const MostSpeed = 0.75
+
 // AutoSlots is the most slots that an automatic layout has.
 const AutoSlots = 4
 

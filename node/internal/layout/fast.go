@@ -9,29 +9,27 @@ import (
 
 // Slower reports whether l computes more on the CPU than o, or lacks drafts that o has. If the usual
 // context has experts on the CPU, their number changes the speed only gradually, and does not count;
-// nor does the rollback, which yields to them.
+// nor does the rollback, which yields to them. This is a constraint beside the predicted wait, which knows
+// neither images nor drafts by lookup, and only assumes the speed of a lone GPU.
 func (l Layout) Slower(o Layout) bool {
 	gradual := o.Shape.CPUExperts > 0 || o.declined.CPUExperts > 0
 	movesWork := l.Offload.Layers < o.Offload.Layers || l.Shape.CPUEncoder && !o.Shape.CPUEncoder
 	return movesWork || o.Shape.MTP && !l.Shape.MTP || !gradual && (l.Shape.CPUExperts > 0 || l.Shape.Rollback < o.Shape.Rollback)
 }
 
-// paceMargin is the factor within which two placements count as equally fast: a layer of 32.
-const paceMargin = 1.035
-
-// asFastAs reports whether l has as much of the model on GPUs as o, and on ones that are as fast.
-func (l Layout) asFastAs(o Layout) bool {
-	if l.Offload.Layers != o.Offload.Layers {
-		return l.Offload.Layers > o.Offload.Layers
-	}
-	if l.Shape.CPUExperts != o.Shape.CPUExperts {
-		return l.Shape.CPUExperts < o.Shape.CPUExperts && l.Shape.MicroBatch >= o.Shape.MicroBatch
-	}
-	return l.Shape.MicroBatch >= o.Shape.MicroBatch && l.Offload.pace.within(paceMargin, o.Offload.pace)
+// keeps reports whether a typical request keeps a share of its speed with l instead of o. It ignores the
+// workload, so that the context which agents are told does not change from one request to the next.
+func (r LayoutRequest) keeps(share float64, l, o Layout) bool {
+	r.Traffic = Traffic{}
+	r.depth = 0
+	return share*r.wait(l) <= r.wait(o)
 }
 
-// FastContext is the longest context whose layout is no Slower than that for a short request.
-// Without layers on a GPU it is ContextLimit.
+// sameSpeed is the share of a layout's speed that context and slots must keep to count as free.
+const sameSpeed = 0.99
+
+// FastContext is the longest context whose layout is no Slower than that for a short request, and keeps
+// capacity.MostSpeed of its speed. Without layers on a GPU it is ContextLimit.
 func FastContext(r LayoutRequest) int {
 	_, fast := r.fastest()
 	return fast
@@ -52,14 +50,14 @@ func (r LayoutRequest) fastest() (Layout, int) {
 	return usual, context(sort.Search(steps, func(i int) bool {
 		r.Need = context(i + 1)
 		l, err := PlanLayout(r)
-		return err != nil || l.Shape.Context < r.Need || l.Slower(usual)
+		return err != nil || l.Shape.Context < r.Need || l.Slower(usual) || !r.keeps(capacity.MostSpeed, l, usual)
 	}))
 }
 
 // Growing returns the request for a load that should also serve the later turns of a conversation. Its
 // context covers r.Need and r.Reach, and beyond that has the least price: what it adds to the wait,
-// and the reloads that it does not prevent. If its layout may be Slower than that for a short request,
-// Growing also returns FastContext, and otherwise 0. A request with Ahead keeps that context.
+// and the reloads that it does not prevent. If it exceeds FastContext, Growing also returns that, and
+// otherwise 0. A request with Ahead keeps its context.
 func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 	covered := r.Need
 	if r.Shape.Context == 0 && !r.Minimal && r.Reach > covered {

@@ -177,7 +177,7 @@ func (r LayoutRequest) search(longest, shortest int, try func(int) (Layout, bool
 	}
 	for context := longest; context >= shortest; context = RoundUp(context, capacity.ContextStep) - capacity.ContextStep {
 		l, ok := try(context)
-		if ok && (!compares || l.asFastAs(least)) {
+		if ok && (!compares || r.keeps(sameSpeed, l, least)) {
 			l = r.addSlots(l)
 			l.declined = declined
 			return l, true
@@ -313,7 +313,7 @@ func (r LayoutRequest) layersOnGPUs(context int) (Layout, bool) {
 	holds := func(l Layout) bool { return l.Offload.Layers > r.Geometry.Layers && r.affordsContext(l) }
 	full := r.place(r.shape(context, false))
 	if s := r.shape(context, true); s.CompactWindow != full.Shape.CompactWindow {
-		if compact := r.place(s); holds(compact) && !(holds(full) && full.asFastAs(compact)) {
+		if compact := r.place(s); holds(compact) && !(holds(full) && r.keeps(sameSpeed, full, compact)) {
 			return compact, true
 		}
 	}

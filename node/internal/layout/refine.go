@@ -12,10 +12,10 @@ const (
 	cheapSlotBytes = 4 << 30
 	// smallModelBytes are left to a draft or embedding model by a context that nobody has asked for.
 	smallModelBytes = 1 << 30
-	// slotsMargin is the factor by which all slots may slow a single request on several GPUs.
-	slotsMargin = 1.15
-	// contextMargin is the factor by which a context that nobody has asked for may do so.
-	contextMargin = 1.05
+	// slotsSpeed is the share of its speed that a single request keeps beside all slots.
+	slotsSpeed = 0.87
+	// contextSpeed is the same for a context that nobody has asked for, on GPUs that overlap.
+	contextSpeed = 0.95
 )
 
 // withAllSlots is withDrafts for slots that take memory beside their rows. On a dedicated GPU they
@@ -34,7 +34,7 @@ func (r LayoutRequest) withAllSlots() (Layout, error) {
 		if err != nil || more.Shape.Context < max(shortest, min(r.Ahead, l.Shape.Context)) {
 			continue
 		}
-		affordable := !more.Slower(l) && more.Offload.pace.within(slotsMargin, l.Offload.pace)
+		affordable := !more.Slower(l) && r.keeps(slotsSpeed, more, l)
 		if l.Offload.Layers <= r.Geometry.Layers {
 			affordable = r.wait(more) <= r.wait(l)
 		}
@@ -82,13 +82,13 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 	for i := range less.Devices {
 		less.Devices[i].FreeBytes -= less.Devices[i].FreeBytes / 5
 	}
-	first, t := l, r.Traffic.OrTypical()
+	first := l
 	isSplit := len(first.Offload.GPUs) > 1 && r.Dedicated(first) && !r.FewestGPUs
 	costsLittle := func(more Layout) bool {
 		if isSplit && r.Dedicated(more) && more.Offload.Overlap {
-			return more.Offload.pace.wait(t, t.Streams) <= contextMargin*first.Offload.pace.wait(t, t.Streams)
+			return r.keeps(contextSpeed, more, first)
 		}
-		return more.asFastAs(first)
+		return r.keeps(sameSpeed, more, first)
 	}
 	for s := l.Shape; s.Context < min(capacity.ContextLong, r.longest()); {
 		s.Context = min(RoundUp(s.Context+1, capacity.ContextStride), r.longest())

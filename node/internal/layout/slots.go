@@ -107,7 +107,7 @@ func (r LayoutRequest) withSlots(l Layout, slots, tokens int) (Layout, bool) {
 }
 
 func (r LayoutRequest) isAffordableBeside(l, more Layout) bool {
-	if !more.asFastAs(l) || len(more.Offload.GPUs) > len(l.Offload.GPUs) || more.Offload.overfull && !l.Offload.overfull {
+	if !r.keeps(sameSpeed, more, l) || len(more.Offload.GPUs) > len(l.Offload.GPUs) || more.Offload.overfull && !l.Offload.overfull {
 		return false
 	}
 	if more.Memory.Total() <= l.Memory.Total() && more.Memory.Device <= l.Memory.Device {

@@ -46,11 +46,6 @@ func (p pace) waitInSlots(t Traffic, streams float64, slots int) float64 {
 	return rounds * p.wait(t, running)
 }
 
-// within reports whether p takes at most so many times as long as o, in prefill and in decode.
-func (p pace) within(factor float64, o pace) bool {
-	return p.decode <= factor*o.decode && p.sustained <= factor*o.sustained
-}
-
 // Speed is that of the chosen GPUs together, with a long prompt. It is not Known if llama.cpp divides the model.
 func (o Offload) Speed() Speed {
 	return Speed{Prefill: o.pace.prefilled / o.pace.sustained, Decode: o.pace.decoded / o.pace.decode}

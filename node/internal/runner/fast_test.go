@@ -71,6 +71,24 @@ func TestConversationStaysOnA24GiBCard(t *testing.T) {
 	}
 }
 
+// Each further 20k tokens move another layer's experts to the CPU.
+func TestFastContextOfExpertsKeepsMostOfTheSpeed(t *testing.T) {
+	r := onGPU(qwen35("qwen35moe", 40, 2048, 2, 4096, 34.7, 32.2), 16<<10)
+	r.Minimal = true
+	share := func(context int) float64 {
+		short, long := r, r
+		short.Need = capacity.ContextTarget
+		long.Need = context
+		first, _ := engine.PlanLayout(short)
+		later, _ := engine.PlanLayout(long)
+		return 1 / (1 - layout.OffloadGain(r, first, later))
+	}
+	fast := layout.FastContext(r)
+	if fast < 128<<10 || share(fast) < 0.7 || fast >= r.Trained || share(r.Trained) >= capacity.MostSpeed {
+		t.Errorf("%d tokens keep %.2f of the speed, and all %d keep %.2f", fast, share(fast), r.Trained, share(r.Trained))
+	}
+}
+
 func TestAnyConversationReloadsSeldom(t *testing.T) {
 	files := []*gguf.File{qwen35("qwen35", 32, 4096, 4, 4096, 9, 0), qwen35("qwen35", 64, 5120, 4, 6144, 27, 0),
 		qwen35("qwen35moe", 40, 2048, 2, 4096, 34.7, 32.2), gemma4(30, 2816, 8, 2, 0, 25.2, 22.8), gemma4(60, 5376, 16, 4, 0, 30.7, 0)}

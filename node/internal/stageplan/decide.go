@@ -12,9 +12,6 @@ import (
 	"tandem/scheduler"
 )
 
-// mostSpeed is the share of its speed that a model keeps up to its FastContext.
-const mostSpeed = 0.75
-
 // desktopBytes of each GPU are left out of FastContext. Reports do not show what other programs hold.
 const desktopBytes = 512 << 20
 
@@ -217,7 +214,7 @@ func (s Search) FastContext() int {
 		if err != nil || usual.Whole && len(l.Stages) == 1 && l.uses(s.Head) {
 			return err == nil && l.Offloaded() == 0
 		}
-		return mostSpeed*l.Seconds <= usual.Seconds
+		return capacity.MostSpeed*l.Seconds <= usual.Seconds
 	}
 	return longest(usual.Context, s.longest(), fast)
 }
