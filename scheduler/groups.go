@@ -235,7 +235,7 @@ func (g groupSearch) best() (best StagePlan, found bool) {
 				}
 				if shares := g.divide(order); shares != nil {
 					p, _ := g.estimate(order, shares)
-					if g.charge(&p); !found || g.groupCost(&p) < g.groupCost(&best)*(1-1e-9) {
+					if g.charge(&p); !found || p.totalCost() < best.totalCost()*(1-1e-9) {
 						best, found = p, true
 					}
 				}
@@ -264,15 +264,8 @@ func (g groupSearch) previous() (StagePlan, bool) {
 	return p, fits
 }
 
-func (s *stageSearch) promptRatio() float64 {
-	return positiveOr(s.PromptRatio, float64(capacity.TurnPrefill)/capacity.TurnDecode)
-}
-
-// groupCost is totalCost for the measured workload.
-func (s *stageSearch) groupCost(p *StagePlan) float64 {
-	turn := capacity.TurnDecode * (s.promptRatio()/p.PrefillRate + 1/p.DecodeRate) * penalty(len(p.Stages))
-	return turn + p.totalCost() - p.Cost()
-}
+// promptRatio is the uncached prompt tokens of the traffic for each generated one.
+func (s *stageSearch) promptRatio() float64 { return s.Traffic.Prompt / max(s.Traffic.Response, 1) }
 
 // withGroups returns a group if StageInput.Mode asks for one or it beats plain, which is the best
 // pipeline or single node and may be missing. measured says whether all speeds are known.
@@ -289,10 +282,10 @@ func (s *stageSearch) withGroups(plain StagePlan, err error, measured bool) (Sta
 	for _, mode := range modes {
 		g := s.groups(mode)
 		p, found := g.best()
-		if kept, possible := g.previous(); possible && (!found || s.groupCost(&kept) < replanGain*s.groupCost(&p)) {
+		if kept, possible := g.previous(); possible && (!found || kept.totalCost() < replanGain*p.totalCost()) {
 			p, found = kept, true
 		}
-		if found && (best.Stages == nil || s.groupCost(&p) < s.groupCost(&best)) {
+		if found && (best.Stages == nil || p.totalCost() < best.totalCost()) {
 			best = p
 		}
 	}
@@ -308,7 +301,7 @@ func (s *stageSearch) withGroups(plain StagePlan, err error, measured bool) (Sta
 		return plain, err
 	case forced && !single:
 		best.Reason = fmt.Sprintf("--stage-mode %s: %s", s.Mode, best.Describe())
-	case best.DecodeRate <= plain.DecodeRate || gain*s.groupCost(&best) >= s.groupCost(&plain) || best.Evicts.WantedMs > plain.Evicts.WantedMs:
+	case best.DecodeRate <= plain.DecodeRate || gain*best.totalCost() >= plain.totalCost() || best.Evicts.WantedMs > plain.Evicts.WantedMs:
 		plain.Reason += "; not chosen: " + best.Describe() + s.prefillNote(&best, &plain)
 		return plain, nil
 	default:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 )
 
 // twins are two equal machines that each hold the model, or with split only half of it.
@@ -65,6 +66,16 @@ func TestGroupsAgainstPredictions(t *testing.T) {
 					}
 				}
 			}
+		}
+	}
+}
+
+func TestGroupsAreRatedForTheTraffic(t *testing.T) {
+	for prompt, want := range map[float64]StageMode{30: ModeTensor, 15000: ""} {
+		in := twins(80, 8192, 40<<30, 1, 750, 8, false, true, 2.5, 0.2)
+		in.Traffic = capacity.Traffic{Prompt: prompt, Response: 300, Streams: 1}
+		if p, err := PlanStages(in); err != nil || p.Mode != want {
+			t.Errorf("prompts of %v tokens: %s (%v)", prompt, p.Reason, err)
 		}
 	}
 }

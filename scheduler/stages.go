@@ -116,7 +116,7 @@ type StageInput struct {
 	Mode StageMode
 	// Traffic is what plans are timed for.
 	Traffic capacity.Traffic
-	// PromptRatio is the uncached prompt tokens for each generated one, by which groups are chosen; 0: as for a coding agent.
+	// PromptRatio stands for a missing Traffic: its uncached prompt tokens for each generated one; 0: as for a coding agent.
 	PromptRatio float64
 	// Residency is the memory of each of Nodes, then that of other nodes, without the stages that
 	// this plan replaces. Plans count what they evict there. nil: all nodes are empty.

@@ -23,6 +23,9 @@ type stageSearch struct {
 func newStageSearch(in StageInput) *stageSearch {
 	s := &stageSearch{StageInput: in, sizes: in.Model.layers(), layers: len(in.Model.Weights)}
 	s.Traffic = in.Traffic.OrTypical()
+	if in.PromptRatio > 0 && in.Traffic == (capacity.Traffic{}) {
+		s.Traffic.Prompt = in.PromptRatio * s.Traffic.Response
+	}
 	// Prompts vary, so some overlap even if the mean one is too short. Equal nodes thus keep equal cuts.
 	s.Model.Chunk = min(in.Model.Chunk, int(s.Traffic.Prompt/2))
 	if in.Model.Drafts {

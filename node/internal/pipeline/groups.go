@@ -22,8 +22,6 @@ import (
 const (
 	// groupRetry is how long a model stays out of groups after one did not deliver its gain.
 	groupRetry = time.Hour
-	// workloadMin is the number of generated tokens from which a model's own workload counts.
-	workloadMin = 1000
 	// helperBuffers covers the intermediate results of a micro-batch on an expert helper.
 	helperBuffers = 64 << 20
 )
@@ -101,7 +99,7 @@ func (p *Manager) mayGroup(m models.Model) bool {
 	if err != nil || p.env.Config.Stages != 0 || p.hasRole() || p.mode(m) == scheduler.ModePipeline {
 		return false
 	}
-	if p.promptRatio(m) == 0 {
+	if p.runner.Layouts.Workload(m).Unused() {
 		return false
 	}
 	peers := p.peers()
@@ -109,22 +107,6 @@ func (p *Manager) mayGroup(m models.Model) bool {
 	return z.Group.TensorUnits+z.Group.ExpertUnits > 0 && z.Active*float64(z.Whole.WeightBytes) >= scheduler.GroupBytesMin &&
 		slices.ContainsFunc(candidates(peers), func(n scheduler.StageNode) bool { return n.Groups }) &&
 		!slices.ContainsFunc(slices.Collect(maps.Values(peers)), func(peer fleet.Peer) bool { return servesWhole(peer, m.Digest) })
-}
-
-// noteWorkload keeps the uncached prompt tokens that a loaded model has had for each generated one.
-func (p *Manager) noteWorkload(m models.Model, s engine.Stats) {
-	if f := p.file(m); s.Generated >= workloadMin {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.promptRatio = float64(s.Computed+1) / float64(s.Generated)
-	}
-}
-
-func (p *Manager) promptRatio(m models.Model) float64 {
-	f := p.file(m)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.promptRatio
 }
 
 // verifyGain returns the observer of a group's decode steps, which gives the group up if it is no

@@ -207,7 +207,7 @@ func (p *Manager) surveyedSearch(m models.Model, z *stageplan.Sizes, found surve
 	s := p.search(m, z, found.nodes)
 	s.Input.Link, s.Input.Previous = found.links(time.Since(p.env.Started)), stageplan.WithSpares(found.previous.Stages, found.nodes)
 	s.Input.Residency, s.Input.PreviousMode = found.residency, found.previous.Mode
-	s.Input.Mode, s.Input.PromptRatio = p.mode(m), p.promptRatio(m)
+	s.Input.Mode = p.mode(m)
 	s.Workload = p.runner.Layouts.Workload(m)
 	s.Needed = p.needed(m, found.peers)
 	return s

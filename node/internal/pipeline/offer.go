@@ -61,7 +61,6 @@ type file struct {
 
 	compared map[string]error // outcomes of comparisons that pipelines.json does not keep, by their key
 
-	promptRatio float64 // see scheduler.StageInput
 }
 
 func (p *Manager) file(m models.Model) *file {

@@ -26,7 +26,6 @@ func (w *watcher) review(ctx context.Context) {
 		if err != nil || m.Digest == "" {
 			continue
 		}
-		w.noteWorkload(m, loaded.Stats)
 		if running.Pipeline == nil {
 			w.reviewWhole(ctx, m, loaded.Spec)
 		} else {

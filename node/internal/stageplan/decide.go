@@ -144,9 +144,6 @@ func (s Search) compare(alone, stages Layout, need int, change bool) Layout {
 		wins = covers > 0
 	case change && stages.Evicts.WantedMs > 0: // the head gets by without that
 		wins = false
-	case stages.Mode.IsGroup(): // it was rated for the model's own prompts
-		stages.Gain = 1 - alone.DecodeRate/stages.DecodeRate
-		wins = stages.Gain > 0
 	case holds: // idle nodes share the prompts of a whole model, so only faster decoding counts
 		wins = wins && stages.DecodeRate/alone.DecodeRate > capacity.SpeedMargin*stages.Cost()/stages.Seconds
 	}
