@@ -134,6 +134,21 @@ func TestStagesAvoidModelsInUse(t *testing.T) {
 	}
 }
 
+func TestAnIdleModelIsTheReasonForASlowerNode(t *testing.T) {
+	in := scheduler.StageInput{Model: fortyGiB(), Nodes: gpuNodes(24, 24, 24)}
+	for i := range in.Nodes {
+		in.Nodes[i].Decode = 300e9
+		in.Nodes[i].Prefill = 10e12
+		in.Residency = append(in.Residency, scheduler.Memory{GPUBytes: in.Nodes[i].Memory})
+	}
+	in.Nodes[0].Decode = 310e9
+	in.Residency[0].Residents = []scheduler.Occupant{onGPU(used("idle", 0.1), 20)}
+	p, err := scheduler.PlanStages(in)
+	if err != nil || stageText(p) != "b:40 c:40" || !strings.HasSuffix(p.Reason, "(it would evict more)") {
+		t.Errorf("%s (%s), %v", stageText(p), p.Reason, err)
+	}
+}
+
 // The other two nodes are empty, or hold the last two copies of a small model, which share one request.
 func TestSlowPingEvictsNoSmallPipeline(t *testing.T) {
 	stage, task := used("talk", 1), used("task", 0.5)

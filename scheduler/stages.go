@@ -163,8 +163,9 @@ type StagePlan struct {
 	// conversation again, since cached KV belongs to its cuts. It is 0 for the previous cuts.
 	StartSeconds float64 `json:"-"`
 	// Evicts is what its stages displace.
-	Evicts  Eviction `json:"-"`
-	avoided []string // models that a faster plan would have displaced
+	Evicts     Eviction `json:"-"`
+	evictsLess bool     // than a faster plan
+	avoided    []string // models in demand that a faster plan would have displaced
 }
 
 // StageMemoryError reports that the nodes cannot hold a model.
@@ -309,7 +310,7 @@ func (p *StagePlan) Over(other *StagePlan) string {
 		why = "a further node must gain a tenth"
 	case ratio > 0.999:
 		why = "it is no faster"
-	case len(p.avoided) > 0:
+	case p.evictsLess:
 		why = "it would evict more"
 	case len(p.Stages) == 1 && other.DecodeRate <= capacity.SpeedMargin*penalty(len(other.Stages))*p.DecodeRate:
 		why = "it would decode little faster, and idle nodes share the prompts of a whole model"

@@ -38,6 +38,7 @@ func (s *stageSearch) besideResidents(plan StagePlan, reused bool) StagePlan {
 	if reused && plan.Evicts.WantedMs < replanGain*best.Evicts.WantedMs { // new cuts have their own price
 		return plan
 	}
+	best.evictsLess = best.Evicts.Ms < plan.Evicts.Ms || best.Evicts.WantedMs < plan.Evicts.WantedMs
 	if best.Evicts.WantedMs < plan.Evicts.WantedMs {
 		best.avoided = slices.DeleteFunc(plan.Evicts.Models, func(m string) bool { return slices.Contains(best.Evicts.Models, m) })
 	}
