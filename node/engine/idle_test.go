@@ -97,6 +97,26 @@ func TestIdleWorkIsRecalled(t *testing.T) {
 	}
 }
 
+func TestOnlyAComputingStageCrowdsAModel(t *testing.T) {
+	inGarage(t, engine.PoolConfig{}, func(g *garage) {
+		stage, err := g.pool.ReserveStage(g.Context(), engine.Spec{Name: "stage", Digest: "d"}, engine.Memory{Weights: gib}, "test", func() {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stage.Release()
+		stage.Loaded()
+		crowded := func() bool { return g.pool.Crowded(engine.Memory{Weights: gib}, 3*gib/2) }
+		stage.Stepped()
+		if !crowded() {
+			t.Error("a model need not wait for a stage that computes")
+		}
+		time.Sleep(time.Minute)
+		if crowded() {
+			t.Error("a model must wait for a stage at rest")
+		}
+	})
+}
+
 func TestStagesShareIdleTime(t *testing.T) {
 	inGarage(t, engine.PoolConfig{}, func(g *garage) {
 		a := engine.Spec{Name: "a"}
