@@ -7,6 +7,7 @@ import (
 
 	"tandem/internal/capacity"
 	"tandem/node/internal/layout"
+	"tandem/scheduler"
 )
 
 // onHead searches layouts for a model of 60 layers, whose file is on the first of some nodes with a
@@ -66,6 +67,35 @@ func TestTheContextInUseDecidesASplit(t *testing.T) {
 		if l := s.served(c.need); len(l.Stages) != c.stages || l.Compact != c.compact || l.Offloaded() > 0 || l.Context < c.need {
 			t.Errorf("%s: %d tokens, compact %t: %s", name, l.Context, l.Compact, l.Reason)
 		}
+	}
+}
+
+// A group that decodes about 15 % faster than its head is not worth forming, but keeps its cache once it exists.
+func TestAGroupStaysWhileItIsFaster(t *testing.T) {
+	s := onHead(17, 0, 23, 23)
+	s.Sizes.Group = scheduler.GroupModel{TensorUnits: 8, KVHeads: 8}
+	for i := range s.Input.Nodes {
+		n := &s.Input.Nodes[i]
+		n.Groups = true
+		n.Decode = 100e9
+		n.Prefill = 1e12
+	}
+	withRTT := func(ms float64) Layout {
+		s.Input.Link = func(int, int) scheduler.StageLink { return scheduler.StageLink{RTTMs: ms, Goodput: 1e9} }
+		return s.served(0)
+	}
+	const fast, slower, slow = 0.05, 0.55, 3
+	if l := withRTT(slower); !l.Whole {
+		t.Errorf("a small gain forms a group: %s", l.Reason)
+	}
+	group := withRTT(fast)
+	s.Input.Previous = group.Stages
+	s.Input.PreviousMode = group.Mode
+	if l := withRTT(slower); !group.Mode.IsGroup() || !l.Mode.IsGroup() {
+		t.Errorf("%s, and then %s", group.Reason, l.Reason)
+	}
+	if l := withRTT(slow); !l.Whole {
+		t.Errorf("a slower group stays: %s", l.Reason)
 	}
 }
 
