@@ -144,7 +144,7 @@ func (s Search) compare(alone, stages Layout, need int, change bool) Layout {
 		wins = covers > 0
 	case change && stages.Evicts.WantedMs > 0: // the head gets by without that
 		wins = false
-	case stages.Mode.IsGroup() && s.keepsCuts(stages): // it has been verified, and stays while it is faster
+	case stages.Mode.IsGroup(): // the scheduler offers one only if it decodes faster
 	case holds: // idle nodes share the prompts of a whole model, so only faster decoding counts
 		wins = wins && stages.DecodeRate/alone.DecodeRate > capacity.SpeedMargin*stages.Cost()/stages.Seconds
 	}

@@ -70,7 +70,7 @@ func TestTheContextInUseDecidesASplit(t *testing.T) {
 	}
 }
 
-// A group that decodes about 15 % faster than its head is not worth forming, but keeps its cache once it exists.
+// A group that decodes about 15 % faster than its head keeps its cache.
 func TestAGroupStaysWhileItIsFaster(t *testing.T) {
 	s := onHead(17, 0, 23, 23)
 	s.Sizes.Group = scheduler.GroupModel{TensorUnits: 8, KVHeads: 8}
@@ -85,9 +85,6 @@ func TestAGroupStaysWhileItIsFaster(t *testing.T) {
 		return s.served(0)
 	}
 	const fast, slower, slow = 0.05, 0.55, 3
-	if l := withRTT(slower); !l.Whole {
-		t.Errorf("a small gain forms a group: %s", l.Reason)
-	}
 	group := withRTT(fast)
 	s.Input.Previous = group.Stages
 	s.Input.PreviousMode = group.Mode
