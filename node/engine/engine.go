@@ -260,6 +260,7 @@ func (e *Engine) newSequence(r Request, sampler Sampler) *Sequence {
 	s.out.mu.result = s.result
 	s.noDrafts, s.keep = r.NoDrafts || r.Background, r.Keep
 	s.probe = r.Probe
+	s.insists = r.Probe || r.AlwaysRestore
 	s.sharing = newSharing(r)
 	e.planCheckpoints(s, r)
 	return s

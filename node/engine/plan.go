@@ -288,6 +288,9 @@ func (p *pace) worthRestoring(tokens, spared, tokenBytes int) bool {
 	if !p.known || p.restore == 0 {
 		return spared >= restoreMin
 	}
-	cost := time.Duration(float64(tokens*tokenBytes) / p.restore * float64(time.Second))
+	// Only a restore measures the restore rate, so one that a busy host has held up would prevent
+	// all later ones. Exports cross the same bus, and are still measured then.
+	rate := max(p.restore, p.export)
+	cost := time.Duration(float64(tokens*tokenBytes) / rate * float64(time.Second))
 	return spared > 0 && cost < time.Duration(spared)*p.perToken
 }

@@ -25,22 +25,25 @@ func (s *Sequence) restorable(e *Engine, n int) (rows []Rows, tokens int, pendin
 		return nil, 0, false
 	}
 	rows, tokens, soon := s.blocks.Restorable()
-	size, most := e.info.KV.Bytes(), len(s.tokens)-1 // the logits of the last token are needed
+	worth := func(tokens, spared int) bool {
+		return s.insists && spared > 0 || e.pace.worthRestoring(tokens, spared, e.info.KV.Bytes())
+	}
+	most := len(s.tokens) - 1 // the logits of the last token are needed
 	soon = min(soon, most)
 	if s.stream != nil {
-		if end := s.blockStart(soon); s.probe && end > n || e.pace.worthRestoring(end-s.blockStart(n), end-n, size) {
+		if end := s.blockStart(soon); worth(end-s.blockStart(n), end-n) {
 			return nil, end, false
 		}
 		return nil, 0, false
 	}
-	if e.pace.worthRestoring(soon, soon-n, size) {
+	if worth(soon, soon-n) {
 		return nil, 0, true
 	}
 	for tokens > most {
 		last := rows[len(rows)-1]
 		rows, tokens = rows[:len(rows)-1], tokens-last.Tokens
 	}
-	if !e.pace.worthRestoring(tokens, tokens-n, size) {
+	if !worth(tokens, tokens-n) {
 		return nil, 0, false
 	}
 	return rows, tokens, false

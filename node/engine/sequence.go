@@ -25,6 +25,7 @@ type Sequence struct {
 	background bool // see Request
 	keep       bool // likewise
 	probe      bool // likewise
+	insists    bool // on a restore, whatever it costs
 	sampling   Sampling
 	media      []Media
 	hadKept    int // tokens of the prompt that blocks is expected to deliver

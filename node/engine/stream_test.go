@@ -3,6 +3,7 @@ package engine_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/node/engine"
@@ -232,5 +233,46 @@ func TestShortRequestsSpareLongConversation(t *testing.T) {
 		if turns(t, e, -1); again.Result().CachedTokens != 499 {
 			t.Errorf("%d slots: %d tokens cached, want 499", slots, again.Result().CachedTokens)
 		}
+	}
+}
+
+// TestSlowRestores: one restore that a busy host has held up does not end all restoring.
+// Behind a slow bus, prompts are computed instead, unless the request insists.
+func TestSlowRestores(t *testing.T) {
+	for name, c := range map[string]struct {
+		export   time.Duration // of each block, whose prefill takes 16 ms
+		always   bool
+		restored int
+	}{
+		"one stall":           {export: time.Millisecond, restored: 192},
+		"slow bus":            {export: time.Second},
+		"slow bus, insisting": {export: time.Second, always: true, restored: 192},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				o := enginetest.Options{Sequences: 1, TokenTime: time.Millisecond, ExportTime: c.export}
+				stall := time.Second
+				o.FailImport = func(int) error {
+					time.Sleep(stall)
+					return nil
+				}
+				e, _ := start(t, o, engine.Config{Parallel: 1})
+				store := newShelf(16)
+				restored := func(salt string) int { // another salt cannot use resident rows
+					r := engine.Request{Tokens: words(t, prompt(200)), MaxTokens: 1, Salt: salt, AlwaysRestore: c.always}
+					r.Blocks = &streamed{shelved: store.open(r.Tokens, "")}
+					_, result := ask(t, e, r)
+					return result.RestoredTokens
+				}
+				restored("cold")
+				if n := restored("stalled"); n != 192 {
+					t.Fatalf("the first restore: %d tokens, want 192", n)
+				}
+				stall = c.export
+				if n := restored("next"); n != c.restored {
+					t.Errorf("the second restore: %d tokens, want %d", n, c.restored)
+				}
+			})
+		})
 	}
 }

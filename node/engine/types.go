@@ -42,6 +42,8 @@ type Request struct {
 	// Probe marks a Background request that examines cached KV. It restores all that Blocks has, takes
 	// no checkpoints, and computes in very short steps.
 	Probe bool `json:"-"`
+	// AlwaysRestore restores what Blocks has even if prefill would be faster, to test or time a restore.
+	AlwaysRestore bool `json:"-"`
 	// NoDrafts turns speculative decoding off for this request.
 	NoDrafts bool `json:"-"`
 	// Kept is how many tokens of the prompt Blocks is expected to deliver, if that is known:

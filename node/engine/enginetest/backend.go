@@ -41,6 +41,8 @@ type Options struct {
 
 	// StepTime and TokenTime are slept in every Decode: once, and per token.
 	StepTime, TokenTime time.Duration
+	// ExportTime is slept in every Export.
+	ExportTime time.Duration
 	// BatchTime, if set, is slept in addition. Pipeline stages do not divide it.
 	BatchTime func(*engine.Batch) time.Duration
 	// KVLayers sets the size of exported KV: 32 bytes per token for each. 0: one.
@@ -310,6 +312,7 @@ func (b *Backend) Copy(src, dst engine.SeqID, n int) error {
 
 // Export writes rows.
 func (b *Backend) Export(seq engine.SeqID, from, to int, dst []byte) error {
+	time.Sleep(b.options.ExportTime)
 	b.own("Export")
 	defer b.release()
 	if err := b.mu.kv.export(seq, from, to, dst); err != nil || len(b.info.KV.Layers) == 0 {

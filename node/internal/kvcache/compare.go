@@ -109,12 +109,12 @@ func (c *Comparison) Run(ctx context.Context) (KVComparison, error) {
 	}
 	blocks := c.Blocks(tenant)
 	held, _ := blocks.Cached()
-	restored, second, err := c.outputs(ctx, engine.Request{Salt: CompareLabel + " " + rand.Text(), Blocks: blocks})
+	restored, second, err := c.outputs(ctx, engine.Request{Salt: CompareLabel + " " + rand.Text(), Blocks: blocks, AlwaysRestore: true})
 	if err != nil {
 		return KVComparison{}, err
 	}
 	if second.RestoredTokens == 0 {
-		return KVComparison{}, notRestored(held, len(c.Prompt))
+		return KVComparison{}, notRestored(held)
 	}
 	out := compareOutputs(cold, restored)
 	out.PromptTokens, out.RestoredTokens = len(c.Prompt), second.RestoredTokens
@@ -124,8 +124,8 @@ func (c *Comparison) Run(ctx context.Context) (KVComparison, error) {
 }
 
 // notRestored says why there was nothing to compare.
-func notRestored(held, tokens int) error {
-	why := fmt.Sprintf("the engine estimates that prefill of %d tokens is faster than restoring %d of them; increase tokens", tokens, held)
+func notRestored(held int) error {
+	why := fmt.Sprintf("the engine could not use the %d cached tokens; increase tokens, and look for KV errors in the node's log", held)
 	if held == 0 {
 		why = "its blocks did not fit in the prefix cache, or were evicted; give the node more --kv-ram"
 	}

@@ -512,7 +512,7 @@ func (m *measurement) rows(ctx context.Context, tokens int) (imported, exported 
 	if err = c.Flush(ctx); err != nil {
 		return 0, 0, err
 	}
-	if _, err = m.compute(ctx, engine.Request{Tokens: prompt, MaxTokens: 1, Blocks: c.Blocks(tenant)}); err != nil {
+	if _, err = m.compute(ctx, engine.Request{Tokens: prompt, MaxTokens: 1, Blocks: c.Blocks(tenant), AlwaysRestore: true}); err != nil {
 		return 0, 0, err
 	}
 	st := m.engine.Stats()
