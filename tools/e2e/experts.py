@@ -113,6 +113,8 @@ def split_cache(home: Household, want: list[float]) -> None:
     stage = home.node("cached-stage", 610, "--self-bench", "off", "--stages", "2")
     stage.launch()
     head = home.node("cached-head", 610, "--stages", "2", "--join", stage.gossip)
+    head.data.mkdir(exist_ok=True)
+    (head.data / "node-id").write_text("0" * 31 + "1\n")  # both have the file, so the lowest id leads
     head.start()
     agrees("two stages", head, want)
 
