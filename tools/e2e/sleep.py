@@ -119,6 +119,7 @@ class Conversation:
 
     def turn(self) -> None:
         first = len(self.messages) == 1
+        earlier = self.stages
         self.messages.append({"role": "user", "content": str(len(self.messages))})
         try:
             with hub.open("/v1/chat/completions", self.body(), timeout=120) as response:
@@ -133,7 +134,7 @@ class Conversation:
             del self.messages[1:]
         if not first:
             self.shares.append(usage["prompt_tokens_details"]["cached_tokens"] / usage["prompt_tokens"])
-            assert self.shares[-1] >= 0.95, f"{self.model} resumed with {usage}: {self.reason}"
+            assert self.shares[-1] >= 0.95, f"{self.model} resumed with {usage}: {self.reason}; earlier stages: {earlier}"
 
 
 def await_moment(machine: Machine) -> str:
@@ -250,7 +251,8 @@ def does_not_wake() -> None:
     with hub.open("/v1/chat/completions", solo.body()) as response:
         assert member("gpu")["state"] == "waking"
         text = response.read().decode()
-    assert text.startswith(":") and "node gpu is asleep and did not wake" in text, text
+    keep_alive = '"delta":{},"finish_reason":null'
+    assert keep_alive in text and "node gpu is asleep and did not wake" in text, text
     try:
         hub.open("/v1/chat/completions", solo.body()).close()
         raise SystemExit("a sleeping node answered")
