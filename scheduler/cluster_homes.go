@@ -116,12 +116,20 @@ func (c *costs) chargeLeavingHome(scores []Score) {
 		return
 	}
 	loaded := slices.ContainsFunc(c.field, func(n candidate) bool { return n.model.resident() })
-	onceMs := scores[home].wakeMs + scores[home].loadMs + scores[home].EvictMs
+	at := scores[home]
+	onceMs := at.wakeMs + at.loadMs + at.EvictMs
+	if c.nodes[home].model.Crowded {
+		// Its victim may be in use whenever this model is wanted, as a chat model is before each title.
+		// So a later load would wait too, though not for an unusually long response.
+		waitMs := at.QueueMs - at.wakeMs - at.loadMs
+		usual := slotMsDefault / max(waitMs, slotMsDefault)
+		onceMs += usual * (waitMs + at.OthersMs)
+	}
 	for i, n := range c.nodes {
 		if h.displacesAt(n) || h.Due && !loaded && i != home {
 			var credit float64
 			if c.r.Conversation.Turns == 0 {
-				credit = max(0, scores[home].LaterMs-scores[i].LaterMs)
+				credit = max(0, at.LaterMs-scores[i].LaterMs)
 			}
 			scores[i].EvictMs += onceMs
 			scores[i].LaterMs += credit

@@ -163,6 +163,23 @@ func TestOnlyAFasterSwapTakesAnotherModelsHome(t *testing.T) {
 	}
 }
 
+// Each request for m finds its home in use. If it always swapped with the reranker instead, that would never end.
+func TestAUsualWaitAtHomeIsNoReasonToSwap(t *testing.T) {
+	for responseMs, want := range map[float64]member.ID{0: "home", 12_000: "home", 300_000: "other"} {
+		reranker := scheduler.Occupant{Name: "reranker", Kind: scheduler.OccupantModel, Planned: true, Demand: 0.01, HostBytes: gib, LoadMs: 500}
+		chat := scheduler.Occupant{Name: "chat", Kind: scheduler.OccupantModel, Busy: true, Demand: 0.01, HostBytes: gib, LoadMs: 4000}
+		home := scheduler.Node{ID: "home", State: member.Alive, Models: []scheduler.Model{{Name: "m", Ready: true, LoadMs: 1000, Crowded: true, Evicts: []scheduler.Occupant{chat}}}}
+		if responseMs > 0 { // otherwise it has only just ended
+			home.Models = append(home.Models, scheduler.Model{Name: "chat", Ready: true, Running: 1, Slots: 1, SlotMs: scheduler.Figure{Value: responseMs}})
+		}
+		other := scheduler.Node{ID: "other", State: member.Alive, Models: []scheduler.Model{{Name: "m", Ready: true, LoadMs: 1000, Evicts: []scheduler.Occupant{reranker}}}}
+		r := scheduler.Request{Model: "m", Tokens: 50, Expected: 6, Home: &scheduler.Home{Parts: []scheduler.HomePart{{Node: "home"}}, Due: true}}
+		if d, err := scheduler.Place(scheduler.State{Entry: "other", Nodes: []scheduler.Node{home, other}}, r); err != nil || d.Node != want {
+			t.Errorf("beside a response of %.0f ms: %s, %v", responseMs, d.Reason, err)
+		}
+	}
+}
+
 func TestHomeOfAPipelineHasLegalCutsAndBuffers(t *testing.T) {
 	for name, c := range map[string]struct {
 		cuts []int
