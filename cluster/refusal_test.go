@@ -7,7 +7,9 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,15 +22,23 @@ import (
 
 func advertising(a string) options { return func(c *Config) { c.Advertise = a } }
 
-// closedPort is an address of this machine where nothing listens.
+var closedPorts atomic.Int32
+
+// closedPort is an address of this machine where nothing listens. It is below the ephemeral
+// range, so that no node that binds port 0 gets it afterwards, and no two calls return the same.
 func closedPort(t *testing.T, host string) string {
 	t.Helper()
-	l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
-	if err != nil {
-		t.Fatal(err)
+	var err error
+	for range 100 {
+		port := 30000 + (100*os.Getpid()+int(closedPorts.Add(1)))%2700 // above the ports of the end-to-end tests
+		var l net.Listener
+		if l, err = net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port))); err == nil {
+			_ = l.Close()
+			return l.Addr().String()
+		}
 	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
+	t.Fatal(err)
+	return ""
 }
 
 // Both sides are told, each in one sentence that names the other, the cause and what to

@@ -180,22 +180,12 @@ func TestDoctorWithoutASecretSaysWhereItIs(t *testing.T) {
 	r.expect(t, "TCP to gossip", node.CheckOK)
 }
 
-// freePort is one where nobody listens.
-func freePort(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 func TestDoctorFindsNobody(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Config(t, t.TempDir())
 	c.Secret = theSecret
-	r := examine(t, node.Examination{Config: c, Peer: freePort(t), PeerPort: portOf(t, freePort(t))})
+	// A parallel test could bind a port that was only free a moment ago.
+	r := examine(t, node.Examination{Config: c, Peer: "127.0.0.1:1", PeerPort: portOf(t, "127.0.0.1:2")})
 	r.expect(t, "TCP to gossip", node.CheckWrong, "nothing listens", "start the node there")
 	r.expect(t, "TCP to peer link", node.CheckWrong, "nothing listens", "--peer")
 	r.expect(t, "UDP to peer link", node.CheckWarning, "allow UDP port")

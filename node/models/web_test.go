@@ -180,9 +180,7 @@ func TestStalledBody(t *testing.T) {
 }
 
 func TestUnreachable(t *testing.T) {
-	srv := httptest.NewServer(http.NotFoundHandler())
-	srv.Close()
-	s, _ := newStore(t, func(c *Config) { c.OllamaRegistry = srv.URL })
+	s, _ := newStore(t, func(c *Config) { c.OllamaRegistry = "http://127.0.0.1:1" })
 	_, err := s.Pull(context.Background(), "m", nil)
 	var unreachable *UnreachableError
 	if !errors.As(err, &unreachable) || !strings.Contains(err.Error(), "tandem pull ./model.gguf") || !strings.Contains(err.Error(), platform.ErrRefused.Error()) {
