@@ -50,6 +50,22 @@ func TestAvoidingABusyNodeIsExplainedAsInterference(t *testing.T) {
 	}
 }
 
+// Such a node declines, which would leave the whole prompt to the slow one.
+func TestANodeThatMustWaitForAnEngineIsAskedForNoPrefill(t *testing.T) {
+	for _, crowded := range []bool{false, true} {
+		s, r := enginePair(true)
+		s.Nodes[0].Models[0].PrefillRate.Value = 25
+		fast := &s.Nodes[1]
+		fast.Models[0].PrefillRate.Value = 10_000
+		fast.Models[0].LoadMs = 1000
+		fast.Models[0].Crowded = crowded
+		d, err := scheduler.Source(s, r, nodeID(0))
+		if err != nil || (d.Source == fast.ID) == crowded {
+			t.Errorf("crowded %v: %s, %v", crowded, d.Reason, err)
+		}
+	}
+}
+
 func TestAPrefillNodeWithoutAFreeSlotIsAskedOnlyInThatRole(t *testing.T) {
 	for _, c := range []struct {
 		role    member.Role

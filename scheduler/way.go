@@ -286,7 +286,7 @@ func (p *prefiller) readyMs() float64 { return p.queueMs + p.restoreMs + p.compu
 // mayPrefill reports whether a node could take a remote prefill now.
 func (c *costs) mayPrefill(n candidate) bool {
 	m, t := n.model, &c.s.Tuning
-	if !c.mayAssist(n) || m.full(t) {
+	if !c.mayAssist(n) || m.full(t) || m.Crowded { // it would decline
 		return false
 	}
 	if !c.byCost() {
