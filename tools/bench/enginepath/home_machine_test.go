@@ -151,9 +151,9 @@ func (m *machine) configure(c *node.Config) {
 	c.LoadBackend = func(ctx context.Context, o llama.Options) (engine.Backend, error) {
 		p := m.place(engine.LoadOptions(o))
 		if p.layers == modelLayers { // as on the stock engine, the slots share a pool
-			const contextsMax = 4
-			contexts := (m.device.memory - p.model.bytes) / int64(m.home.context*modelKVBytes)
-			o.KVPool = int(min(max(contexts, 1), contextsMax)) * m.home.context
+			contexts := int((m.device.memory - p.model.bytes) / int64(m.home.context*modelKVBytes))
+			// The node has planned memory for one context in each slot, and no more.
+			o.KVPool = max(1, min(contexts, o.Sequences)) * m.home.context
 			o.Unified = true
 		}
 		b, err := load(ctx, o)
