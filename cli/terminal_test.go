@@ -12,8 +12,9 @@ import (
 )
 
 func controlsTerminal(text string) bool {
-	text = strings.NewReplacer("\r\n", "", "\n", "", "\t", "").Replace(text)
-	return !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl)
+	// Without its tab, "\xdf\t\xb7" would be valid.
+	printed := strings.NewReplacer("\r\n", "", "\n", "", "\t", "").Replace(text)
+	return !utf8.ValidString(text) || strings.ContainsFunc(printed, unicode.IsControl)
 }
 
 func TestForeignTextDoesNotControlTheTerminal(t *testing.T) {
