@@ -38,10 +38,9 @@ var sourceFaults = []sourceFault{
 	{regexp.MustCompile(`\bslog\.(Info|Warn|Error|Debug|Default)\(`), isProduct, "a node has its own logger"},
 	{regexp.MustCompile(`\bprometheus\.(MustRegister|Register|DefaultRegisterer)\b`), isProduct, "a node owns its registry"},
 	{regexp.MustCompile(`\bioutil\.`), anyFile, "deprecated"},
-	{regexp.MustCompile(`\bsynctest\.Test\(`), anyFile, "it can crash the race detector: use bubble.Test"},
 }
 
-var virtualTimeImport = regexp.MustCompile(`"(testing/synctest|tandem/internal/bubble|tandem/internal/household)"`)
+var virtualTimeImport = regexp.MustCompile(`"(testing/synctest|tandem/internal/household)"`)
 
 // excused tells where a rule does not hold, and why.
 func excused(name, text, line string) bool {
@@ -51,8 +50,6 @@ func excused(name, text, line string) bool {
 		return virtualTimeImport.MatchString(text) || strings.HasPrefix(name, "node/engine/enginetest/")
 	case strings.Contains(line, "slog."):
 		return name == "node/engine/llama/log.go" // llama.cpp has one log a process
-	case strings.Contains(line, "synctest.Test"):
-		return name == "internal/bubble/bubble.go"
 	}
 	return false
 }
@@ -129,7 +126,6 @@ func TestTidyRefusesPlantedFaults(t *testing.T) {
 	planted := map[string][2]string{
 		"a sleep in a test":    {"p_test.go", "package p\nfunc f() { time.Sl" + "eep(1) }\n"},
 		"a sleep in a product": {"p.go", "package p\nfunc f() { time.Sl" + "eep(1) }\n"},
-		"a plain bubble":       {"p_test.go", "package p\nfunc f() { synctest.Te" + "st(t, g) }\n"},
 		"a reminder":           {"p.go", "package p\n// TO" + "DO later\n"},
 		"a global logger":      {"p.go", "package p\nfunc f() { slog.Info(\"x\") }\n"},
 		"a long function":      {"p.go", long},

@@ -6,9 +6,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/progress"
 )
 
@@ -24,7 +24,7 @@ func testScreen(level slog.Level) (log *slog.Logger, lines *strings.Builder, las
 }
 
 func TestEachWarningIsSaidOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log, lines, _ := testScreen(slog.LevelInfo)
 		for i := range 100 {
 			log.Info("pulling", "bytes", i)

@@ -6,12 +6,10 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-
-	"tandem/internal/bubble"
 )
 
 func TestABlockedTerminalDoesNotBlockTheLog(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		screen, terminal := io.Pipe()
 		q := newLogQueue(terminal)
 		fmt.Fprintln(q, "first")

@@ -13,11 +13,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/internal/platform"
 	"tandem/internal/sockets"
 	"tandem/internal/sockets/memnet"
@@ -136,7 +136,7 @@ var virtualHosts map[int]*memnet.Host
 func virtual(t *testing.T, test func(*testing.T)) {
 	t.Setenv("TMPDIR", os.TempDir()) // panics in a parallel test, which would share virtualHosts
 	defer func() { virtualHosts = nil }()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(patience) }) // memberlist's goroutines end by timeouts
 		var lan memnet.Network
 		virtualHosts = map[int]*memnet.Host{}
@@ -499,7 +499,7 @@ func (p cutPackets) WriteTo(b []byte, to net.Addr) (int, error) {
 }
 
 func TestBlockedUDPIsToldAndBorne(t *testing.T) {
-	bubble.Test(t, blockedUDP)
+	synctest.Test(t, blockedUDP)
 }
 
 func blockedUDP(t *testing.T) {

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"log/slog"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/internal/platform"
 )
 
@@ -396,7 +396,7 @@ func TestIPv6InEverySpelling(t *testing.T) {
 
 // Names can be many; the list and the log stay short.
 func TestProblemsAreBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l lines
 		p := newProblems(slog.New(slog.NewTextHandler(&l, nil)))
 		p.keep("kept", "kept")
@@ -428,7 +428,7 @@ func TestProblemsAreBounded(t *testing.T) {
 
 // The table alone, in virtual time: what is told and what is forgotten.
 func TestTable(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var told []string
 		tb := newTable(time.Now, func(m member.Member) { told = append(told, m.Name+" "+string(m.State)) })
 		id, run1, run2 := testID(1), process{1}, process{2}

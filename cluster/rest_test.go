@@ -7,11 +7,11 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
 	"tandem/internal/activity"
-	"tandem/internal/bubble"
 	"tandem/internal/sockets/memnet"
 )
 
@@ -44,7 +44,7 @@ func restingNodes(t *testing.T, count int) (nodes []*node, work *activity.Monito
 
 func TestRestHalvesTheProbes(t *testing.T) {
 	for _, count := range []int{4, 12} { // memberlist skips some probes in smaller clusters
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			_, work, sent := restingNodes(t, count)
 			probesPerSecond := func() float64 {
 				before := sent.Load()
@@ -63,7 +63,7 @@ func TestRestHalvesTheProbes(t *testing.T) {
 }
 
 func TestCrashIsSeenAtRest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes, _, _ := restingNodes(t, 3)
 		nodes[2].kill()
 		took := until(t, "both see the failure", func() bool {
@@ -77,7 +77,7 @@ func TestCrashIsSeenAtRest(t *testing.T) {
 
 // memberlist chooses at random between stopping and a probe that is due. Ping stands in for that probe.
 func TestSuspendedGossipSendsNoProbe(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes, _, _ := restingNodes(t, 2)
 		nodes[1].Suspend(context.Background())
 		_, err := nodes[1].list().Ping(string(testID(1)), net.UDPAddrFromAddrPort(nodes[0].Addr()))

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 	"unsafe"
 
-	"tandem/internal/bubble"
 	"tandem/kvstore"
 )
 
@@ -228,7 +228,7 @@ func TestArenaIsSafeForConcurrentUse(t *testing.T) {
 
 // An arena has a little memory faulted in ahead of its use, and returns what stays free once the
 // process has nothing to do.
-func TestArenaFaultsAhead(t *testing.T) { bubble.Test(t, arenaFaultsAhead) }
+func TestArenaFaultsAhead(t *testing.T) { synctest.Test(t, arenaFaultsAhead) }
 
 func arenaFaultsAhead(t *testing.T) {
 	const mib = 1 << 20

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 )
@@ -184,7 +183,7 @@ func TestDiskLosesWhatItPromised(t *testing.T) {
 }
 
 func TestFullDiskStopsWritingAndResumes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		full := true
 		d.onPut = func(_ context.Context, b []kvstore.Record) ([]kvstore.Record, error) {
@@ -222,7 +221,7 @@ func TestFullDiskStopsWritingAndResumes(t *testing.T) {
 }
 
 func TestFailingDiskIsTriedAgain(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		d.onPut = func(context.Context, []kvstore.Record) ([]kvstore.Record, error) {
 			return nil, errors.New("input/output error")
@@ -249,7 +248,7 @@ func hang() (wait func(), let func()) {
 }
 
 func TestSlowReadsEndWithTheContext(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		hs := headers(1, 20)
 		preload(d, hs)
@@ -301,7 +300,7 @@ func TestSlowReadsEndWithTheContext(t *testing.T) {
 // Two requests for the same blocks read them once; the one that gives up does not
 // spoil it for the other.
 func TestLoadsAreShared(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		hs := headers(1, 5)
 		preload(d, hs)
@@ -336,7 +335,7 @@ func TestLoadsAreShared(t *testing.T) {
 
 // A disk that does not keep up gets all blocks in the end, and never one before its parent.
 func TestFullQueueLeavesNoHoles(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		wait, let := hang()
 		d.onPut = func(_ context.Context, b []kvstore.Record) ([]kvstore.Record, error) {
@@ -363,7 +362,7 @@ func TestFullQueueLeavesNoHoles(t *testing.T) {
 }
 
 func TestThePageCacheTakesABacklog(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		wait, let := hang()
 		d.onPut = func(_ context.Context, b []kvstore.Record) ([]kvstore.Record, error) {
@@ -389,7 +388,7 @@ func TestThePageCacheTakesABacklog(t *testing.T) {
 
 // A block that is evicted leaves the queue; one that is being written stays in RAM.
 func TestEvictionAndTheQueue(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		wait, let := hang()
 		d.onPut = func(_ context.Context, b []kvstore.Record) ([]kvstore.Record, error) {
@@ -438,7 +437,7 @@ func TestAdmissionWaitsForTheSecondUse(t *testing.T) {
 
 // Close writes the blocks that were used last first and stops in time.
 func TestCloseSavesWhatItCan(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		d.onPut = func(ctx context.Context, b []kvstore.Record) ([]kvstore.Record, error) {
 			select {

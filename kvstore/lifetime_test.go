@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 )
@@ -51,7 +50,7 @@ func TestReserveCopiesTheTokens(t *testing.T) {
 
 // The end of the store is no reason to delete what was being read.
 func TestAnInterruptedReadDeletesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		hs := headers(1, 1)
 		preload(d, hs)
@@ -79,7 +78,7 @@ func TestAnInterruptedReadDeletesNothing(t *testing.T) {
 // What is being written to disk keeps its memory, even if the block is deleted from
 // RAM meanwhile.
 func TestABatchKeepsItsMemory(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		wait, let := hang()
 		intact := false
@@ -123,7 +122,7 @@ func TestCloseSavesNoMoreThanFits(t *testing.T) {
 }
 
 // A Close that has no time gives everything back all the same.
-func TestCloseWithoutTime(t *testing.T) { bubble.Test(t, closeWithoutTime) }
+func TestCloseWithoutTime(t *testing.T) { synctest.Test(t, closeWithoutTime) }
 
 func closeWithoutTime(t *testing.T) {
 	for range 20 {
@@ -155,7 +154,7 @@ func (d *busyDisk) Stats() kvstore.DiskStats {
 
 // TestFlushOfWhatIsEvicted: what waited for the disk went before the writer came to it.
 func TestFlushOfWhatIsEvicted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := &busyDisk{fakeDisk: newFakeDisk(), asked: make(chan struct{}), answer: make(chan struct{})}
 		s := open(t, kvstore.Options{Disk: d})
 		put(s, headers(1, 1))

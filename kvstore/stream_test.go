@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 )
@@ -69,7 +68,7 @@ func diskWithLatency(batch time.Duration, err error) *fakeDisk {
 // Concurrent chains, each longer than RAM, are stored and restored whole.
 func TestChainsLongerThanRAM(t *testing.T) {
 	for seed := range uint64(20) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 0))
 			ram := 8 + rnd.IntN(24)
 			s := open(t, kvstore.Options{RAMBytes: ramFor(ram), Queue: blockBytes() * (1 + rnd.IntN(ram)),
@@ -100,7 +99,7 @@ func TestChainsLongerThanRAM(t *testing.T) {
 
 func TestBrokenDiskEndsBackpressure(t *testing.T) {
 	for name, batch := range map[string]time.Duration{"full": time.Millisecond, "frozen": time.Hour} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := open(t, kvstore.Options{RAMBytes: ramFor(16), Disk: diskWithLatency(batch, kvstore.ErrFull)})
 			hs, begin := headers(1, 100), time.Now()
 			offerAll(s, hs, kvstore.AnyTier)
@@ -141,7 +140,7 @@ func TestDeliverWithoutStoring(t *testing.T) {
 }
 
 func TestRAMOnlyBlocksStayOffDisk(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newFakeDisk()
 		s := open(t, kvstore.Options{Disk: d})
 		hs := headers(1, 10)
@@ -234,7 +233,7 @@ func TestOldestGoesFirstAfterRestart(t *testing.T) {
 
 // A shutdown that runs out of time must leave a prefix, not a suffix.
 func TestCloseSavesParentsFirst(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d, hs := newFakeDisk(), headers(1, 20)
 		s := open(t, kvstore.Options{Disk: d, Admission: 2})
 		for i := range hs {

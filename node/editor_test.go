@@ -3,14 +3,14 @@ package node_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node"
 )
 
 func TestRequestsOfLlamaVim(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		model := says("a\n  bcdefg\n  h\nend")
 		model.StepTime = 100 * time.Millisecond
 		n := startVirtual(t, model, func(c *node.Config) { c.Speculate = "off" })

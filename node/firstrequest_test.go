@@ -2,9 +2,9 @@ package node_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 	"tandem/node/nodetest"
@@ -13,7 +13,7 @@ import (
 // The first request after readiness fills the prefix cache, and a request that loads the
 // model hits it.
 func TestPrefixCacheFromFirstRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, nil)
 		first, _ := ask(t, n, essay(300, ""), 200)
 		stored(n, first.Usage.PromptTokens/64)

@@ -9,9 +9,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 	"tandem/node/models/gguf"
@@ -64,7 +64,7 @@ func TestKVOutlivesTheModel(t *testing.T) {
 
 // TestKVComesBackIntoTheEngine asks for more prefixes than the engine has sequences.
 func TestKVComesBackIntoTheEngine(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// To compute must take longer than to restore, or nothing is restored.
 		n := startVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) { c.Parallel = 1 })
 		keeps(n)

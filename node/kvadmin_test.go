@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -95,7 +95,7 @@ func TestKVAdminShowsPinsAndEvicts(t *testing.T) {
 }
 
 func TestKVAdminTellsWhatWasSpared(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := fill(t, startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel = 1 }))
 		ask(t, n, chat("something else that takes the only place of the engine", `,"max_tokens":2`), 200)
 		again, _ := ask(t, n, essay(300, ""), 200)

@@ -4,9 +4,9 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -29,7 +29,7 @@ func restoredOnce(t *testing.T, n *nodetest.Node) {
 }
 
 func TestKVCheckComparesWhatWasRestored(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startVirtual(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1 })
 		restoredOnce(t, n)
 		n.Until("it was checked", func(node.Status) bool { return kvGet[node.KVState](t, n, "/admin/kv").Checks.Done > 0 })
@@ -48,7 +48,7 @@ func TestKVCheckComparesWhatWasRestored(t *testing.T) {
 }
 
 func TestKVCheckSeesWrongRows(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startVirtual(t, slow, func(c *node.Config) {
 			c.Parallel, c.KVCheck = 1, 1
 			c.LogLevel = "error"
@@ -65,7 +65,7 @@ func TestKVCheckSeesWrongRows(t *testing.T) {
 }
 
 func TestKVCheckTakesEveryNth(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startVirtual(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1000 })
 		restoredOnce(t, n)
 		n.AtRest()

@@ -12,9 +12,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine"
@@ -191,7 +191,7 @@ func TestRefusalBeforeLoading(t *testing.T) {
 }
 
 func TestAutomaticDiskBudgetAcrossRestarts(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		start := func(free, want int64, cached int) {
 			t.Helper()

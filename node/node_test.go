@@ -17,9 +17,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/platform"
 	"tandem/internal/sockets/memnet"
 	"tandem/node"
@@ -34,7 +34,7 @@ func says(text string) enginetest.Options {
 	return enginetest.Options{Script: func(string) (string, bool) { return text, true }}
 }
 
-// startVirtual is nodetest.Start for a single node inside bubble.Test, on an in-memory network.
+// startVirtual is nodetest.Start for a single node inside synctest.Test, on an in-memory network.
 // The fake engine then takes exactly its configured times, and everything else takes none.
 func startVirtual(t testing.TB, o enginetest.Options, change func(*node.Config)) *nodetest.Node {
 	t.Helper()
@@ -218,7 +218,7 @@ func openStream(t *testing.T, ctx context.Context, n *nodetest.Node, content str
 }
 
 func TestAClientThatLeavesFreesEverything(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
 		ctx, leave := context.WithCancel(context.Background())
 		resp, _ := openStream(t, ctx, n, "go on")
@@ -230,7 +230,7 @@ func TestAClientThatLeavesFreesEverything(t *testing.T) {
 }
 
 func TestAFullQueueIsRefusedWithATime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel, c.Queue = 1, 1 })
 		ctx, leave := context.WithCancel(context.Background())
 		defer leave()
@@ -286,7 +286,7 @@ func TestAnEngineFaultIsRetriedOnceAndThenTold(t *testing.T) {
 }
 
 func TestOutcomesAddUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
 		for range 3 {
 			ask(t, n, chat("hi", `,"max_tokens":2`), 200)
@@ -314,7 +314,7 @@ func TestOutcomesAddUp(t *testing.T) {
 }
 
 func TestAStoppedNodeFinishesWhatRuns(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
 		resp, r := openStream(t, context.Background(), n, "go on")
 		defer resp.Body.Close()

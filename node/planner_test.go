@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/internal/household"
 	"tandem/internal/need"
 	"tandem/node"
@@ -24,7 +24,7 @@ import (
 // TestSelfBenchmark: a model is measured before the first request, the figures are in
 // what other nodes are told, and a new process reads them instead of measuring again.
 func TestSelfBenchmark(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		n := startVirtual(t, babble(), func(c *node.Config) { c.DataDir = dir })
 		measured := func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil }

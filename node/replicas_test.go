@@ -7,9 +7,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -43,7 +43,7 @@ func twoGPUs(t *testing.T, start func(testing.TB, enginetest.Options, func(*node
 }
 
 func TestReplicaSharesPrefixCacheAndFollowsReload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, loads := twoGPUs(t, startVirtual, "auto")
 		replicated := func(s node.Status) bool {
 			return len(s.Models) == 1 && s.Models[0].Slots == 2 && strings.Contains(s.Models[0].Layout, "replica on GPU1")

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 // TestGoodbyeToAPeerThatDoesNotRead: its machine takes the bytes, but the control stream's window
@@ -17,7 +15,7 @@ func TestGoodbyeToAPeerThatDoesNotRead(t *testing.T) {
 	const window = 256 << 10 // yamux's initial one
 	for name, written := range map[string]int{"the window is full": window, "a write is stalled": window + 1} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				here, there := net.Pipe()
 				tcp, secured, _ := securePair(t, here, there)
 				go func() { _, _ = io.Copy(io.Discard, there) }()

@@ -17,10 +17,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/internal/sockets"
 	"tandem/internal/sockets/memnet"
 )
@@ -111,7 +111,7 @@ func runVirtual(t *testing.T, name string, test func(*testing.T)) bool {
 func virtual(t *testing.T, test func(*testing.T)) {
 	t.Setenv(peerProcess, "") // panics in a parallel test, which would share virtualNetwork
 	defer func() { virtualNetwork = nil }()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		virtualNetwork = memnet.Loopback()
 		t.Cleanup(func() { time.Sleep(patience) }) // closed QUIC connections end by timeouts
 		test(t)

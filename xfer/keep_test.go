@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"tandem/internal/activity"
-	"tandem/internal/bubble"
 )
 
 // silentSession is a transport over which nothing has arrived since it was made.
@@ -35,7 +34,7 @@ func (idleStream) SetWriteDeadline(time.Time) error { return nil }
 func TestSilenceDeadline(t *testing.T) {
 	for _, kind := range []Transport{QUIC, TCP} {
 		for n, want := range map[lane]time.Duration{controlLane: 3750 * time.Millisecond, lanesMax: bulkPatience * 3750 * time.Millisecond} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := &Link{cfg: Config{Timings: Timings{}.withDefaults()}, ctx: t.Context()}
 				start := time.Now()
 				c := newConn(l, nodeID(2), kind, n, silentSession{since: start}, idleStream{}, true, hello{Idle: time.Hour})
@@ -62,7 +61,7 @@ func wantSilence(t *testing.T, err error) {
 // connection one check later than if it had begun then.
 func TestPingsAtRest(t *testing.T) {
 	for _, kind := range []Transport{QUIC, TCP} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			m := activity.New()
 			l := &Link{cfg: Config{Timings: Timings{}.withDefaults(), Activity: m}, ctx: t.Context()}
 			sess := answeringSession{last: new(atomic.Pointer[time.Time])}

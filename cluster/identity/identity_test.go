@@ -6,12 +6,12 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"crypto/tls"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 )
 
 const (
@@ -212,7 +212,7 @@ func TestServerChecksTheCertificateItself(t *testing.T) {
 
 // A node that runs for months always has a certificate that the others accept.
 func TestCertificatesAreRenewed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		id := mustNew(t, secretA, node1)
 		first, err := id.certificate(id.known()[0])
 		if err != nil {

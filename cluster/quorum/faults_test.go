@@ -10,10 +10,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 )
 
 // stall is a disk that stops, or fails, on demand.
@@ -40,7 +40,7 @@ func (s *stall) set(gate chan struct{}, err error) {
 }
 
 func TestStalledDiskOfALeaderBlocksNobody(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		disks := map[member.ID]*stall{}
 		nodes := w.cluster(3, func(c *Config) {
@@ -87,7 +87,7 @@ func TestStalledDiskOfALeaderBlocksNobody(t *testing.T) {
 }
 
 func TestFullDiskEndsNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		disk := &stall{}
 		n := w.node(1, func(c *Config) { c.fault = disk.fault }).start()
@@ -108,7 +108,7 @@ func TestFullDiskEndsNothing(t *testing.T) {
 }
 
 func TestKillAndRestartKeepsWhatWasAcknowledged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(3, nil)
 		defer w.stopAll()
@@ -144,7 +144,7 @@ func TestDamagedStoreComesBackAsFollower(t *testing.T) {
 			if name == "truncated" && runtime.GOOS == "windows" {
 				t.Skip("bbolt leaves this file mapped, so Windows cannot remove the test's directory")
 			}
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				nodes := w.cluster(3, nil)
 				defer w.stopAll()
@@ -193,7 +193,7 @@ func flipAll(t *testing.T, path string) {
 }
 
 func TestDamagedStoreOfASingleBoxKeepsTheState(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := w.node(1, nil).start()
 		defer w.stopAll()
@@ -217,7 +217,7 @@ func TestDamagedStoreOfASingleBoxKeepsTheState(t *testing.T) {
 
 func TestClustersThatMeet(t *testing.T) {
 	t.Run("two of one", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			a, b := w.node(1, nil).start(), w.node(2, nil)
 			defer w.stopAll()
@@ -236,7 +236,7 @@ func TestClustersThatMeet(t *testing.T) {
 		})
 	})
 	t.Run("one and two", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			nodes := w.cluster(2, nil)
 			defer w.stopAll()
@@ -253,7 +253,7 @@ func TestClustersThatMeet(t *testing.T) {
 		})
 	})
 	t.Run("two and two", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			nodes := w.cluster(2, nil)
 			defer w.stopAll()
@@ -292,7 +292,7 @@ func (w *world) settledApart(groups ...[]*node) bool {
 }
 
 func TestNodesThatAllJoinFoundOneCluster(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var nodes []*node
 		for i := 1; i <= 3; i++ {
@@ -311,7 +311,7 @@ func TestLeaveAndDeath(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates minutes of a cluster")
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(3, nil)
 		defer w.stopAll()
@@ -341,7 +341,7 @@ func TestLeaveAndDeath(t *testing.T) {
 // TestAllLeaveAtOnce: nodes that stop together do not hand the leadership round.
 func TestAllLeaveAtOnce(t *testing.T) {
 	for _, n := range []int{2, 3} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			nodes := w.cluster(n, nil)
 			defer w.stopAll()
@@ -364,7 +364,7 @@ func TestAllLeaveAtOnce(t *testing.T) {
 }
 
 func TestVoterThatIsGoneIsReplaced(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(6, nil)
 		defer w.stopAll()
@@ -380,7 +380,7 @@ func TestVoterThatIsGoneIsReplaced(t *testing.T) {
 }
 
 func TestHelloKeepsStrangersOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, nil)
 		waits := w.node(3, func(c *Config) { c.Join = true }).start()

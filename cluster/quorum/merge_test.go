@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 )
 
 func all(nodes []*node, ok func(*node) bool) func() bool {
@@ -54,7 +54,7 @@ func TestMergeCarriesOverOrReports(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates minutes of a cluster")
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		winners, losers := w.splitClusters(2)
@@ -84,7 +84,7 @@ func TestSplitRemedy(t *testing.T) {
 		t.Skip("simulates minutes of a cluster")
 	}
 	for _, tt := range []struct{ size, deleted int }{{2, 2}, {3, 3}, {3, 2}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			defer w.stopAll()
 			winners, losers := w.splitClusters(tt.size)
@@ -106,7 +106,7 @@ func TestSplitRemedy(t *testing.T) {
 
 // Both leaders admit a new node. It must stay with the first while it catches up.
 func TestNewNodeJoinsOneSideOfASplit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		w.splitClusters(2)
@@ -129,7 +129,7 @@ func TestNewNodeJoinsOneSideOfASplit(t *testing.T) {
 
 // Changes that the recovered node had missed are carried over, unless it has set another value since.
 func TestRecoveryReportsWhatItDropped(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(3, nil)
 		defer w.stopAll()
@@ -201,7 +201,7 @@ func TestReleasedMergeJournalIsCarriedOver(t *testing.T) {
 		{` + from + `,"change":{"assign":{"model":"m","digest":"d","all":true,"since":3}}},
 		{` + from + `,"change":{"pin":"p"}},
 		{` + from + `,"change":{"set":{"disagg":"always"}},"dropped":"2000-01-01T00:00:00Z"}]}`
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		nodes := w.cluster(1, nil)

@@ -9,9 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 var (
@@ -31,7 +30,7 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 			seed = uint64(time.Now().UnixNano()) + uint64(run)
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { randomRun(t, seed) })
+			synctest.Test(t, func(t *testing.T) { randomRun(t, seed) })
 			if t.Failed() {
 				t.Logf("repeat with: go test ./cluster/quorum -run TestNothingAcknowledgedIsLost -quorum.seed %d -quorum.runs 1", seed)
 			}

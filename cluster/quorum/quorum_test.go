@@ -9,14 +9,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 )
 
 func TestClusterOfOneWorksAtOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := w.node(1, nil).start()
 		defer w.stopAll()
@@ -38,7 +38,7 @@ func TestClusterOfOneWorksAtOnce(t *testing.T) {
 func TestClustersOfMany(t *testing.T) {
 	for size, want := range map[int]int{2: 1, 3: 3, 4: 3, 5: 5, 7: 5} {
 		t.Run(string(rune('0'+size)), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				nodes := w.cluster(size, nil)
 				defer w.stopAll()
@@ -72,7 +72,7 @@ func (w *world) equal(nodes []*node) bool {
 }
 
 func TestTwoNodesOneDies(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.followerAndVoter()
 		defer w.stopAll()
@@ -102,7 +102,7 @@ func TestTwoNodesOneDies(t *testing.T) {
 
 // TestFolderIsNotOpenedByAClose: a leader that ends hands over first, and nobody answers it.
 func TestFolderIsNotOpenedByAClose(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var opened atomic.Int32
 		nodes := w.cluster(2, func(c *Config) {
@@ -130,7 +130,7 @@ func TestFolderIsNotOpenedByAClose(t *testing.T) {
 // TestChangeOutlivesAnElection: while enough voters seem to be there, a change waits for
 // the leader whom they elect.
 func TestChangeOutlivesAnElection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(3, nil)
 		defer w.stopAll()
@@ -148,7 +148,7 @@ func TestChangeOutlivesAnElection(t *testing.T) {
 }
 
 func TestRecoverMakesAClusterOfOneAndTheLostNodeJoins(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.followerAndVoter()
 		defer w.stopAll()
@@ -178,7 +178,7 @@ func TestRecoverMakesAClusterOfOneAndTheLostNodeJoins(t *testing.T) {
 // TestVoterLostItsFolder: a voter that is there without its folder elects nobody. The other
 // one says so, and then continues the cluster from its own state.
 func TestVoterLostItsFolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.followerAndVoter()
 		defer w.stopAll()
@@ -200,7 +200,7 @@ func TestVoterLostItsFolder(t *testing.T) {
 // TestRecoveredApart: two nodes that were each recovered while the other was off have
 // states that can be told apart.
 func TestRecoveredApart(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.followerAndVoter()
 		defer w.stopAll()
@@ -230,7 +230,7 @@ func TestRecoveredApart(t *testing.T) {
 
 // Whoever pulls a plug and then recovers does not wait until the loss shows.
 func TestRecoverRightAfterTheLoss(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.followerAndVoter()
 		defer w.stopAll()
@@ -245,7 +245,7 @@ func TestRecoverRightAfterTheLoss(t *testing.T) {
 func TestLeaderLossIsNoticed(t *testing.T) {
 	for _, how := range []string{"kill", "freeze", "cut"} {
 		t.Run(how, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				nodes := w.cluster(3, nil)
 				defer w.stopAll()

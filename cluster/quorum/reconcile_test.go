@@ -7,12 +7,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-
-	"tandem/internal/bubble"
+	"testing/synctest"
 )
 
 func TestOnlyALeaderWarnsOfAFailedChange(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 		if err != nil {
 			t.Fatal(err)

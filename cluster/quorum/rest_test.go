@@ -3,10 +3,10 @@ package quorum
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/internal/activity"
-	"tandem/internal/bubble"
 )
 
 // restingCluster returns nodes that have rested for a while. They share one monitor, which stands
@@ -21,7 +21,7 @@ func restingCluster(w *world, n int) ([]*node, *activity.Monitor) {
 }
 
 func TestRestIsQuietAndKeepsTheLeader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		nodes, m := restingCluster(w, VotersMax+1)
@@ -53,7 +53,7 @@ func TestRestIsQuietAndKeepsTheLeader(t *testing.T) {
 func TestLeaderLostAtRestIsReplaced(t *testing.T) {
 	for name, within := range map[string]time.Duration{"gossip": time.Second, "work": 2500 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				defer w.stopAll()
 				nodes, m := restingCluster(w, 3)
@@ -76,7 +76,7 @@ func TestLeaderLostAtRestIsReplaced(t *testing.T) {
 
 // The leader's lease is renewed without the follower, so its rare heartbeats must end the rest.
 func TestQuorumLostAtRestUnseenByGossip(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		nodes, _ := restingCluster(w, 3)

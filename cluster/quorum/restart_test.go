@@ -17,7 +17,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 )
 
 func must(t *testing.T, err error) {
@@ -44,7 +43,7 @@ func hasOneOfEach(s State) bool {
 
 func TestAnyTwoOfThreeRegainQuorum(t *testing.T) {
 	for absent := range 3 {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			nodes := w.cluster(3, func(c *Config) { c.DeadAfter = 10 * time.Second })
 			defer w.stopAll()
@@ -65,7 +64,7 @@ func TestAnyTwoOfThreeRegainQuorum(t *testing.T) {
 }
 
 func TestCommittedStateAppliesWithoutQuorum(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(3, nil)
 		defer w.stopAll()
@@ -104,7 +103,7 @@ func TestCommittedStateAppliesWithoutQuorum(t *testing.T) {
 }
 
 func TestNodesThatStopTogetherLeaveThreeVoters(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(5, nil)
 		defer w.stopAll()
@@ -123,7 +122,7 @@ func TestNodesThatStopTogetherLeaveThreeVoters(t *testing.T) {
 }
 
 func TestStoppedVoterIsRemovedOrReplaced(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(3, nil)
 		defer w.stopAll()
@@ -147,7 +146,7 @@ func TestStoppedVoterIsRemovedOrReplaced(t *testing.T) {
 func TestConcurrentDeleteRange(t *testing.T) {
 	for _, ranges := range [][][2]uint64{{{1, 344}, {599, 600}}, {{599, 600}, {1, 344}}, {{1, 300}, {1, 344}, {599, 600}}} {
 		t.Run(fmt.Sprint(ranges), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s, err := openStore(filepath.Join(t.TempDir(), storeFile), slog.New(slog.DiscardHandler), func(string) error {
 					wait(time.Second)
 					return nil
@@ -179,7 +178,7 @@ func TestConcurrentDeleteRange(t *testing.T) {
 
 // Raft queues a transfer of the leadership even after its shutdown, and then never answers.
 func TestAClosedCoreStartsNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		n := w.cluster(1, nil)[0]
@@ -198,7 +197,7 @@ func TestAClosedCoreStartsNothing(t *testing.T) {
 
 // Raft never answers for an entry that is committed, but not yet applied, when it shuts down.
 func TestCloseWhileEntriesAreApplied(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		n := w.cluster(1, nil)[0]

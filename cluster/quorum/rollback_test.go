@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 )
 
 // firstStaysOn makes node 1 the server, to which the vote of a pair returns.
@@ -159,7 +158,7 @@ func TestARolledBackVoterTakesThePeersState(t *testing.T) {
 		"diverged, laptop leads":          {ownChanges: true, cleanStop: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				var events atomic.Int32
 				nodes := w.cluster(2, func(c *Config) {
@@ -210,7 +209,7 @@ func TestARolledBackVoterTakesThePeersState(t *testing.T) {
 
 // Only the vote has moved since the backup, so neither node has applied more than the other.
 func TestARollbackThatForgetsOnlyTheVote(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -229,7 +228,7 @@ func TestARollbackThatForgetsOnlyTheVote(t *testing.T) {
 // The backup has the store that was later admitted, but no cluster yet.
 func TestARollbackToBeforeTheAdmission(t *testing.T) {
 	for size := 2; size <= 3; size++ {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			defer w.stopAll()
 			late := w.node(size, func(c *Config) { c.Join, c.Steadiness = true, 1 }).start()
@@ -249,7 +248,7 @@ func TestARollbackToBeforeTheAdmission(t *testing.T) {
 }
 
 func TestRollbackKeepsThePeersValueInAConflictAndReportsIt(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -281,7 +280,7 @@ func TestRollbackKeepsThePeersValueInAConflictAndReportsIt(t *testing.T) {
 
 // The second restore meets a generation in which the server has the only vote again.
 func TestTheSameSnapshotIsRestoredTwice(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -305,7 +304,7 @@ func TestTheSameSnapshotIsRestoredTwice(t *testing.T) {
 
 // Both sides make more changes than the machine remembers ids of, and than fit between two snapshots.
 func TestRollbackOverManyChanges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -331,7 +330,7 @@ func TestRollbackOverManyChanges(t *testing.T) {
 
 // The server returns to a time when it was alone, in a cluster that has three voters by now.
 func TestRollbackInALargerCluster(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		nodes := w.cluster(1, nil)
@@ -353,7 +352,7 @@ func TestRollbackInALargerCluster(t *testing.T) {
 
 // The first peer that the server meets has missed changes that only a later one has.
 func TestRollbackMeetsItsPeersInTurn(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(3, firstStaysOn)
 		defer w.stopAll()
@@ -377,7 +376,7 @@ func TestRollbackMeetsItsPeersInTurn(t *testing.T) {
 }
 
 func TestARolledBackFollowerSimplyCatchesUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -394,7 +393,7 @@ func TestARolledBackFollowerSimplyCatchesUp(t *testing.T) {
 }
 
 func TestAChangeWaitsForASecondCopy(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var diskDelay atomic.Int64
 		nodes := w.cluster(2, func(c *Config) {
@@ -498,7 +497,7 @@ func (c *releasedWelcome) Read(p []byte) (int, error) {
 
 func TestRollbackBesideAnOlderRelease(t *testing.T) {
 	for _, laptopLeads := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			nodes := w.cluster(2, func(c *Config) {
 				firstStaysOn(c)
@@ -539,7 +538,7 @@ func (n *node) clone(i int, join bool) *node {
 
 func TestTheCloneOfALoneNodeContinuesAndCanJoinIt(t *testing.T) {
 	for _, join := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			defer w.stopAll()
 			original := w.cluster(1, nil)[0]
@@ -566,7 +565,7 @@ func TestTheCloneOfALoneNodeContinuesAndCanJoinIt(t *testing.T) {
 
 // Releases up to 0.4.0 wrote a memo without its author and without a history.
 func TestTheCloneOfALoneNodeOfAnEarlierRelease(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		original := w.cluster(1, nil)[0]
@@ -581,7 +580,7 @@ func TestTheCloneOfALoneNodeOfAnEarlierRelease(t *testing.T) {
 
 func TestTheCloneOfAMemberJoinsAsANewNode(t *testing.T) {
 	for cloned := range 2 {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			nodes := w.cluster(2, nil)
 			defer w.stopAll()
@@ -620,7 +619,7 @@ func TestRollbacksLoseNothingThatADiskHolds(t *testing.T) {
 			seed += *seedFlag
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { randomRollbacks(t, rand.New(rand.NewPCG(seed, 2))) })
+			synctest.Test(t, func(t *testing.T) { randomRollbacks(t, rand.New(rand.NewPCG(seed, 2))) })
 		})
 	}
 }

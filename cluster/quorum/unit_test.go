@@ -17,12 +17,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/internal/platform"
 )
 
 func TestChangesAreValidated(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, func(c *Config) {
 			c.ValidSetting = func(name, value string) error {
@@ -148,7 +147,7 @@ func TestAssignments(t *testing.T) {
 }
 
 func TestWatchersSeeTheLastState(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := w.node(1, nil).start()
 		defer w.stopAll()
@@ -256,7 +255,7 @@ func TestStoreSurvivesReopening(t *testing.T) {
 // A box that was set up with a copy of another one's data folder, and then got an id of its
 // own, is let in as a new node.
 func TestFolderOfAnotherNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, nil)
 		defer w.stopAll()
@@ -309,7 +308,7 @@ func TestResolve(t *testing.T) {
 }
 
 func TestLogIsCalm(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		l := raftLogger(slog.New(slog.NewTextHandler(&out, nil)))
 		l.Error("failed to appendEntries to", "peer", "restarted", "error", "gone")

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 )
 
 // followerAndVoter starts a cluster of two, whose founder has the only vote.
@@ -26,7 +26,7 @@ func votersAre(observer *node, want ...*node) func() bool {
 }
 
 func TestTheVoterOfTwoOutlivesItsFollower(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.followerAndVoter()
 		defer w.stopAll()
@@ -39,7 +39,7 @@ func TestTheVoterOfTwoOutlivesItsFollower(t *testing.T) {
 }
 
 func TestVotesGoToNodesThatStayOn(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(4, func(c *Config) {
 			if c.Self == nodeID(1) {
@@ -52,7 +52,7 @@ func TestVotesGoToNodesThatStayOn(t *testing.T) {
 }
 
 func TestASoleVoterLendsItsVoteWhileItIsStopped(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, func(c *Config) {
 			if c.Self == nodeID(1) {
@@ -75,7 +75,7 @@ func TestASoleVoterLendsItsVoteWhileItIsStopped(t *testing.T) {
 }
 
 func TestAClusterOutlivesVotersThatAreGone(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var gone atomic.Bool
 		nodes := w.cluster(2, func(c *Config) { c.Gone = func(id member.ID) bool { return gone.Load() && id == nodeID(1) } })

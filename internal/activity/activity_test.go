@@ -4,8 +4,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func pass(d time.Duration) {
@@ -14,7 +12,7 @@ func pass(d time.Duration) {
 }
 
 func TestRestNeedsAnIdleNodeAndIdlePeers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := New()
 		want := func(when string, idle, resting bool) {
 			t.Helper()
@@ -47,7 +45,7 @@ func TestRestNeedsAnIdleNodeAndIdlePeers(t *testing.T) {
 }
 
 func TestTickersSlowDownTogetherAndResume(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := New()
 		fast := m.NewTicker(300 * time.Millisecond)
 		defer fast.Stop()
@@ -78,7 +76,7 @@ func TestTickersSlowDownTogetherAndResume(t *testing.T) {
 }
 
 func TestTimersJoinThePhase(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := New()
 		pass(123 * time.Millisecond)
 		m.SetPhase()
@@ -90,7 +88,7 @@ func TestTimersJoinThePhase(t *testing.T) {
 }
 
 func TestNilMonitorNeverRests(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var m *Monitor
 		m.Hold()()
 		m.SetPeersBusy(false)

@@ -5,14 +5,13 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func TestStreamsShareTheRateOfEachDirection(t *testing.T) {
 	for _, slowSends := range []bool{true, false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			const streams = 3
 			link, began := new(slowNetwork), time.Now()
 			var all sync.WaitGroup
@@ -44,7 +43,7 @@ func TestStreamsShareTheRateOfEachDirection(t *testing.T) {
 }
 
 func TestAFloodOfDatagramsIsCutToTheRate(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const size = 5000
 		var d direction
 		passed := 0

@@ -4,9 +4,9 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/need"
 )
 
@@ -42,7 +42,7 @@ func RunAlways(t *testing.T, test func(t *testing.T, h *House)) {
 		}
 		tl.report(t)
 	}()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		tl.began = time.Now()
 		t.Cleanup(watch.beat())
 		h := newHouse(t, &tl)

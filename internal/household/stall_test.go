@@ -6,14 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 // contend runs a bubble in which one goroutine waits for mu, while another has locked it and calls hold.
 func contend(t *testing.T, w *stallWatch, mu *sync.Mutex, hold func()) {
-	bubble.Test(t, func(*testing.T) {
+	synctest.Test(t, func(*testing.T) {
 		defer w.beat()()
 		mu.Lock()
 		var waiter sync.WaitGroup

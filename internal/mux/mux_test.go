@@ -17,8 +17,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
-
-	"tandem/internal/bubble"
 )
 
 const (
@@ -166,7 +164,7 @@ func TestStreamsThatEndBeforeAReleaseAcceptsThemLeaveTheBacklog(t *testing.T) {
 }
 
 func TestADeadlineReturnsTheBufferInTheMiddleOfAFrame(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, peer := scripted(t)
 		peer.Write(syn(1))
 		st := must(s.Accept())
@@ -196,7 +194,7 @@ func TestADeadlineReturnsTheBufferInTheMiddleOfAFrame(t *testing.T) {
 }
 
 func TestReadReturnsAFrameAndFillWaitsForMore(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := pair(t)
 		near, far := must(client.Open(t.Context())), must(server.Accept())
 		go func() {
@@ -213,7 +211,7 @@ func TestReadReturnsAFrameAndFillWaitsForMore(t *testing.T) {
 }
 
 func TestAnUnreadStreamTakesOneWindowAndBlocksNoOther(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := pair(t)
 		stalled, unread := must(client.Open(t.Context())), must(server.Accept())
 		stalled.SetWriteDeadline(time.Now().Add(time.Second))
@@ -238,7 +236,7 @@ func TestAnUnreadStreamTakesOneWindowAndBlocksNoOther(t *testing.T) {
 }
 
 func TestOpenWaitsForThePeersBacklog(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := pair(t)
 		for range backlog {
 			must(client.Open(t.Context()))
@@ -254,7 +252,7 @@ func TestOpenWaitsForThePeersBacklog(t *testing.T) {
 }
 
 func TestAStuckWriteEndsTheSession(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		conn, _ := net.Pipe()
 		s := start(t, conn, true, InitialWindow)
 		if _, err := s.Open(t.Context()); err != ErrClosed || !strings.Contains(s.Err().Error(), "took more than 5m") {

@@ -9,9 +9,8 @@ import (
 	"os"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func running(t *testing.T, socket net.Conn) *conn {
@@ -38,7 +37,7 @@ func faultyPipe(limit int64, cut func()) (net.Conn, net.Conn) {
 
 func TestNoChangeOfSocketsLosesOrRepeatsAByte(t *testing.T) {
 	for seed := range uint64(4) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			cut := make(chan struct{}, 1)
 			pipe := func() (net.Conn, net.Conn) {
@@ -91,7 +90,7 @@ func TestNoChangeOfSocketsLosesOrRepeatsAByte(t *testing.T) {
 }
 
 func TestAConnectionWithoutASocketIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		socket, peer := net.Pipe()
 		peer.Close()
 		c, began := running(t, socket), time.Now()
@@ -116,7 +115,7 @@ func FuzzFrames(f *testing.F) {
 		f.Add(bytes.Repeat(wire, 2))
 	}
 	f.Fuzz(func(t *testing.T, wire []byte) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			socket, peer := net.Pipe()
 			go func() {
 				peer.Write(wire)

@@ -5,9 +5,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 // lastRow is what a terminal shows in its last row.
@@ -43,7 +42,7 @@ func TestTextAppearsAboveTheLine(t *testing.T) {
 }
 
 func TestBytesEstimatesFromWhereItResumed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var screen strings.Builder
 		l := NewFixed(&screen, 80)
 		l.Bytes("model", 40<<20, 100<<20)

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/internal/contract"
 )
 
@@ -52,7 +52,7 @@ func (a racingAlias) Generate(_ context.Context, r *Request, out Sink) (Result, 
 func TestAResponseHasNothingOfAnAbandonedAttempt(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(200) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			delay := func() time.Duration { return time.Duration(1+r.IntN(3)) * time.Second }
 			alias := racingAlias{abandonAfter: delay(), outputAfter: delay()}
@@ -102,7 +102,7 @@ func (smallAlias) Generate(_ context.Context, r *Request, out Sink) (Result, err
 
 func TestAStreamWaitsForALoadThatDecidesItsModel(t *testing.T) {
 	for mayNotFit, want := range map[bool]string{true: "from large", false: "from small"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			alias := smallAlias{mayNotFit: mayNotFit}
 			w := httptest.NewRecorder()
 			body := strings.NewReader(`{"model":"coder","messages":[{"role":"user","content":"hi"}]}`)

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func isGranted(c *bodyClaim) bool {
@@ -89,7 +87,7 @@ func (b stalledBody) Read([]byte) (int, error) {
 }
 
 func TestLargeBodiesWaitAndOthersPass(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Keys: []Key{{Name: "a", Secret: "key-of-a"}, {Name: "b", Secret: "key-of-b"}}, Generator: &fakeGenerator{}, Library: &fakeLibrary{}})
 		post := func(key string, length int, body io.Reader) *httptest.ResponseRecorder {
 			r, w := httptest.NewRequest("POST", "/v1/chat/completions", body), httptest.NewRecorder()

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/internal/contract"
 )
 
@@ -31,7 +31,7 @@ func (w *timedResponse) Write(p []byte) (int, error) {
 
 // serveTimed serves one request under virtual time.
 func serveTimed(t *testing.T, path, body string, generate func(context.Context, *Request, Sink) (Result, error)) (w *timedResponse) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w = &timedResponse{ResponseRecorder: httptest.NewRecorder(), last: time.Now()}
 		s := New(Config{Generator: &fakeGenerator{generate: generate}, Library: &fakeLibrary{}, Admin: &fakeAdmin{}, Loopback: true,
 			Observe: func(r RequestRecord) { w.record = r }})
@@ -267,7 +267,7 @@ func (slowDefaults) ModelDefaults(ctx context.Context, _ string) (ModelDefaults,
 func TestStreamsAreNotSilentWhileAPeerHashes(t *testing.T) {
 	hello := func(_ context.Context, r *Request, out Sink) (Result, error) { return say(r, out, "Hello") }
 	for _, api := range streamingAPIs {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := &timedResponse{ResponseRecorder: httptest.NewRecorder(), last: time.Now()}
 			s := New(Config{Generator: slowDefaults{&fakeGenerator{generate: hello}}, Library: &fakeLibrary{}, Admin: &fakeAdmin{}, Loopback: true})
 			s.ServeHTTP(w, httptest.NewRequest("POST", "http://localhost"+api.path, strings.NewReader("{"+api.fields+"}")))

@@ -16,7 +16,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/sockets/memnet"
 )
 
@@ -173,7 +172,7 @@ func TestClientThatLeavesIsCancelled(t *testing.T) {
 // TestClientThatStopsReading also shows that what waits for it is bounded and that
 // its request ends although the generator never looks at its context.
 func TestClientThatStopsReading(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startOn(t, memnet.Loopback(), Config{WriteTimeout: 200 * time.Millisecond})
 		var written atomic.Int64
 		n.generator.generate = func(_ context.Context, _ *Request, out Sink) (Result, error) {
@@ -208,7 +207,7 @@ func TestClientThatStopsReading(t *testing.T) {
 }
 
 func TestStalledWaitForThePromptIsCancelled(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// Only the writer notices; the generator waits for its context.
 		n := startOn(t, memnet.Loopback(), Config{WriteTimeout: 100 * time.Millisecond, KeepAlive: time.Millisecond})
 		n.generator.generate = func(ctx context.Context, _ *Request, out Sink) (Result, error) {
@@ -226,7 +225,7 @@ func TestStalledWaitForThePromptIsCancelled(t *testing.T) {
 }
 
 func TestDeadlineOfOneRequestDoesNotReachTheNext(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startOn(t, memnet.Loopback(), Config{WriteTimeout: 50 * time.Millisecond})
 		n.generator.generate = func(ctx context.Context, r *Request, out Sink) (Result, error) {
 			timer := time.NewTimer(150 * time.Millisecond) // longer than the write timeout: not a write
@@ -297,7 +296,7 @@ func TestStreamGathersWhileTheWriterIsBusy(t *testing.T) {
 }
 
 func TestStreamBlocksItsProducer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := &slowWriter{http.Header{}, make(chan string, 10), make(chan error)}
 		lost := make(chan error, 1)
 		s := newStream(w, "text/plain", time.Second, 0, func(err error) { lost <- err })
@@ -332,7 +331,7 @@ func TestStreamBlocksItsProducer(t *testing.T) {
 }
 
 func TestKeepAliveComesInSilenceOnly(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var at []time.Duration
 		begin := time.Now()
 		w := &recordingWriter{header: http.Header{}, wrote: func(p string) {
@@ -392,7 +391,7 @@ func TestPullEndsWithTheClient(t *testing.T) {
 }
 
 func TestBodyEarnsTime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
 		defer client.Close()
 		w := &deadlineRecorder{}
@@ -421,7 +420,7 @@ func TestBodyEarnsTime(t *testing.T) {
 
 // TestTricklersAreCutOff: none of these may hold a connection for good.
 func TestTricklersAreCutOff(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startOn(t, memnet.Loopback(), Config{Keys: []Key{{Secret: "k"}}})
 		n.bodyGrace = 50 * time.Millisecond
 		post := func(path, key string) string {

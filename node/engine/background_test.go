@@ -5,9 +5,9 @@ import (
 	"errors"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -15,7 +15,7 @@ import (
 // A background request ends when another one comes, leaves nothing behind, and shows in
 // no statistics.
 func TestBackgroundGivesWay(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := enginetest.New(enginetest.Options{StepTime: time.Millisecond, Sequences: 2})
 		e := engine.New(b, engine.Config{Parallel: 2, OutputBuffer: 8}) // nobody ends unread
 		defer e.Close(context.Background())
@@ -78,7 +78,7 @@ func TestBackgroundGivesWay(t *testing.T) {
 
 // What requests have told is forgotten when the caller knows better.
 func TestForgetRates(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e := engine.New(enginetest.New(enginetest.Options{StepTime: time.Millisecond}), engine.Config{})
 		defer e.Close(context.Background())
 		run := func() {

@@ -2,9 +2,9 @@ package engine_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -12,7 +12,7 @@ import (
 // Every step costs a copy of the experts, so the prompt needs full chunks, and the stream more
 // than one token beside each.
 func TestWideChunksAlternateWithStreams(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e, b := start(t, enginetest.Options{Context: 9000, Batch: 2048, ChunkMin: 2048, StepTime: 500 * time.Millisecond}, engine.Config{})
 		stream := submit(t, e, engine.Request{Tokens: words(t, prompt(200))})
 		next(t, stream)
@@ -37,7 +37,7 @@ func (b hostLayers) Info() engine.Info {
 }
 
 func TestLayersOnTheCPUAreCopiedOncePerFullChunk(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := enginetest.New(enginetest.Options{Context: 4000, Batch: 512, ChunkMin: 512, StepTime: 500 * time.Millisecond})
 		e := engine.New(hostLayers{b}, engine.Config{})
 		defer e.Close(t.Context())

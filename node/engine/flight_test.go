@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -59,7 +59,7 @@ func (p *staged) Info() engine.Info {
 
 func TestStreamsShareFlatStepsWhileTheirKVIsSmall(t *testing.T) {
 	for weights, want := range map[int64]int{0: 2, 1 << 40: 4, 1: 2} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := newStaged(t, enginetest.Options{Sequences: 4}, 2)
 			p.flatBytes = weights
 			e := p.engine(engine.Config{Parallel: 4})
@@ -178,7 +178,7 @@ func TestStepsOverlap(t *testing.T) {
 		{"four streams", 2, 4, 10, 100, 1.4},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				run := func(depth int) float64 {
 					p := newStaged(t, enginetest.Options{}, depth)
 					p.token = 5 * time.Millisecond
@@ -203,7 +203,7 @@ func (p compactStages) Info() engine.Info {
 }
 
 func TestCompactStagesOverlapAndExportEveryBlock(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		run := func(depth int) float64 {
 			p := compactStages{newStaged(t, enginetest.Options{Batch: 32}, depth)}
 			e := engine.NewChecked(p, engine.Config{}, func(err error) { t.Errorf("invariant: %v", err) })
@@ -223,7 +223,7 @@ func TestCompactStagesOverlapAndExportEveryBlock(t *testing.T) {
 }
 
 func TestPipelineRates(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newStaged(t, enginetest.Options{}, 2)
 		p.token = 2 * time.Millisecond
 		e := p.engine(engine.Config{})
@@ -236,7 +236,7 @@ func TestPipelineRates(t *testing.T) {
 }
 
 func TestStallAndCloseInFlight(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newStaged(t, enginetest.Options{}, 2)
 		p.step = time.Hour
 		e := p.engine(engine.Config{})
@@ -262,7 +262,7 @@ func TestStressInFlight(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newStress(t, seed)
 				s.options.Script, s.config.Speculate = repeating(7+s.rand.IntN(30)), seed%4 > 0
 				for _, p := range s.prompts {
@@ -294,7 +294,7 @@ func (p remoteStages) ExportState(id engine.SeqID, dst []byte) error {
 }
 
 func TestAPipelineDoesNotRunEmptyForACheckpoint(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		tokens := words(t, prompt(8000))
 		run := func(depth int) (float64, map[string][]byte) {
 			o := enginetest.Options{Context: 8192, Batch: 512, ChunkMin: 512, Recurrent: true, StateBytes: 32 << 10}

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -24,7 +23,7 @@ func TestBackgroundPrefillCostsOneStep(t *testing.T) {
 		for _, depth := range []int{1, 3} {
 			for _, slots := range []int{1, 2} {
 				for _, arrival := range []time.Duration{time.Millisecond, 30 * time.Millisecond, 75 * time.Millisecond} {
-					bubble.Test(t, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
 						o.Sequences = slots
 						request := engine.Request{Tokens: words(t, "Hello there."), MaxTokens: 1}
 						idle := newStaged(t, o, depth)

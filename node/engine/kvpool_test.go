@@ -9,9 +9,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -232,7 +232,7 @@ func TestRandomPool(t *testing.T) {
 		need.Slow(t)
 	}
 	for seed := range seeds {
-		bubble.Test(t, func(t *testing.T) { pauses += randomPool(t, seed) })
+		synctest.Test(t, func(t *testing.T) { pauses += randomPool(t, seed) })
 	}
 	if pauses < int(seeds) {
 		t.Errorf("only %d pauses in %d runs", pauses, seeds)

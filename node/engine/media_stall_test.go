@@ -2,9 +2,9 @@ package engine_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -30,7 +30,7 @@ func (b stuckEncoder) Decode(*engine.Batch) error {
 }
 
 func TestEncodingIsNoStallAtFirst(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := stuckEncoder{Backend: enginetest.New(enginetest.Options{}), release: make(chan struct{})}
 		e := engine.New(b, engine.Config{})
 		defer e.Close(t.Context())

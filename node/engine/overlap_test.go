@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -108,7 +108,7 @@ func TestGPUsWorkAtOnceAndDuringExports(t *testing.T) {
 		{gpus: 2, window: 128, speedUp: 0.9},
 		{gpus: 2, window: 1024, slowStore: true, speedUp: 1.8},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			o := enginetest.Options{Context: 2 * tokens}
 			b := newCards(t, o, c.gpus)
 			b.window = c.window
@@ -131,7 +131,7 @@ func TestGPUsWorkAtOnceAndDuringExports(t *testing.T) {
 }
 
 func TestASnapshotIsPreparedWhileTheGPUsCompute(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		o := enginetest.Options{Context: 4096, Recurrent: true, StateBytes: 1<<20 + 64}
 		r := engine.Request{Tokens: words(t, prompt(3000)), MaxTokens: 4}
 		want := alone(t, o, r)
@@ -148,7 +148,7 @@ func TestASnapshotIsPreparedWhileTheGPUsCompute(t *testing.T) {
 }
 
 func TestResponsesDoNotWaitForExports(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := newShelf(64)
 		r := engine.Request{Tokens: words(t, prompt(300)), MaxTokens: 201}
 		r.Blocks = store.open(r.Tokens, "")
@@ -160,7 +160,7 @@ func TestResponsesDoNotWaitForExports(t *testing.T) {
 }
 
 func TestNeitherAResponseNorTheNextWaitsForItsLastBlocks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const tokens = 128 + 512 // two chunks
 		store := newShelf(64)
 		b := newCards(t, enginetest.Options{}, 1)
@@ -183,7 +183,7 @@ func TestNeitherAResponseNorTheNextWaitsForItsLastBlocks(t *testing.T) {
 // A batch of 2,048 tokens would take two seconds.
 func TestOverlapKeepsTheBoundsOfAStep(t *testing.T) {
 	for gpus := 1; gpus <= 4; gpus++ {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			e := newCards(t, enginetest.Options{Context: 40000, Batch: 2048}, gpus).engine(engine.Config{})
 			long := submit(t, e, engine.Request{Tokens: words(t, prompt(39000)), MaxTokens: 1})
 			time.Sleep(3 * time.Second)
@@ -205,7 +205,7 @@ func TestOverlapKeepsTheBoundsOfAStep(t *testing.T) {
 func TestOverlapUnderStress(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newStress(t, seed)
 				b := newCards(t, s.options, 1+int(seed)%3)
 				s.run(b.engine(s.config), b.Backend, seed)

@@ -5,9 +5,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -73,7 +73,7 @@ func (pc *gamingPC) prefill(t *testing.T, e *engine.Engine, lengths ...int) []in
 
 func TestASlowCopyKeepsPassesFull(t *testing.T) {
 	for copying, most := range map[time.Duration]int{time.Second: 4, 11 * time.Second: 4, 25 * time.Second: 5} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			pc := &gamingPC{copying: copying, perToken: 200 * time.Microsecond}
 			if passes := pc.prefill(t, pc.start(t, enginetest.Options{}), 8000); len(passes) > most {
 				t.Errorf("with copies of %v, the passes had %v tokens", copying, passes)
@@ -84,7 +84,7 @@ func TestASlowCopyKeepsPassesFull(t *testing.T) {
 
 func TestSlowTokensShortenPassesButNotForGood(t *testing.T) {
 	for _, cpuStage := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			pc := &gamingPC{copying: 4 * time.Second, perToken: 25 * time.Millisecond, cpuStage: cpuStage}
 			e := pc.start(t, enginetest.Options{})
 			busy := pc.prefill(t, e, 8000)
@@ -102,7 +102,7 @@ func TestSlowTokensShortenPassesButNotForGood(t *testing.T) {
 
 func TestTheMeasuredCopyDecidesWhatTheCPUComputes(t *testing.T) {
 	for copying, want := range map[time.Duration]int{time.Second: 2, 8 * time.Second: 1} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			pc := &gamingPC{copying: copying}
 			e := pc.start(t, enginetest.Options{})
 			pc.prefill(t, e, 2048+60)
@@ -114,7 +114,7 @@ func TestTheMeasuredCopyDecidesWhatTheCPUComputes(t *testing.T) {
 }
 
 func TestShortPromptsShareAPass(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		pc := &gamingPC{copying: 4 * time.Second}
 		e := pc.start(t, enginetest.Options{})
 		pc.prefill(t, e, 1000)
@@ -168,7 +168,7 @@ func TestACheckpointPrecedesTheEndOfTheSystemPrompt(t *testing.T) {
 }
 
 func TestALongConversationKeepsPeriodicCheckpoints(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		pc := &gamingPC{copying: 4 * time.Second}
 		e := pc.start(t, largeState)
 		session(t, e, 0, 7001)
@@ -181,7 +181,7 @@ func TestALongConversationKeepsPeriodicCheckpoints(t *testing.T) {
 
 func TestCheckpointsCostNoPass(t *testing.T) {
 	for seed := range uint64(20) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			system := 3000 + r.IntN(15000)
 			tokens := system + 100 + r.IntN(3000)

@@ -7,12 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 )
 
 func TestASuspendedPoolFreesItsMemory(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		pool, refusal := newGarage(t, engine.PoolConfig{MaxLoaded: 4}).pool, errors.New("paused")
 		defer pool.Close(context.Background())
 		acquire := func(ctx context.Context, name string) (*engine.Lease, error) {

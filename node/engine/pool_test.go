@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -190,7 +189,7 @@ func (g *garage) close() {
 
 // inGarage runs a test in virtual time.
 func inGarage(t *testing.T, c engine.PoolConfig, test func(g *garage)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		g := newGarage(t, c)
 		test(g)
 		g.close()

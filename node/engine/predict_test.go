@@ -5,9 +5,9 @@ import (
 	"errors"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -67,7 +67,7 @@ func TestMTPFollowsBenefit(t *testing.T) {
 		{"broken", string(random), predicting{fail: errors.New("broken")}, 0, 0.99},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				failures := 0
 				run := func(speculate bool) (float64, engine.Stats) {
 					p := c.head

@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -77,7 +76,7 @@ func TestOneTenantCannotFillTheQueue(t *testing.T) {
 }
 
 func TestOneTenantCannotFillThePool(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := engine.NewPool(engine.PoolConfig{WaiterLimit: 4, Estimate: func(engine.Spec) (engine.Memory, error) { return engine.Memory{}, nil },
 			Load: func(ctx context.Context, _ engine.Spec) (*engine.Engine, error) {
 				<-ctx.Done()
@@ -145,7 +144,7 @@ func TestRandomYielding(t *testing.T) {
 		need.Slow(t)
 	}
 	for seed := range seeds {
-		bubble.Test(t, func(t *testing.T) { yields += randomYielding(t, seed) })
+		synctest.Test(t, func(t *testing.T) { yields += randomYielding(t, seed) })
 	}
 	if yields < int(seeds) {
 		t.Errorf("only %d yields in %d runs", yields, seeds)
@@ -193,7 +192,7 @@ func randomYielding(t *testing.T, seed uint64) int {
 
 // Under a flood of high-priority requests, a low-priority one advances in turns until it ends.
 func TestLowPriorityEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		o, store := enginetest.Options{Sequences: 1, StepTime: 100 * time.Millisecond}, newShelf(4)
 		e, _ := start(t, o, engine.Config{})
 		r := engine.Request{Tokens: words(t, "low"), Priority: -1, MaxTokens: 80}
@@ -220,7 +219,7 @@ func TestLowPriorityEnds(t *testing.T) {
 func TestQueryWaitsForOneBatch(t *testing.T) {
 	const step = time.Second
 	for seed := range uint64(20) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 4))
 			ranks, tenants := r.IntN(2) == 0, 1+r.IntN(3)
 			e, _ := start(t, enginetest.Options{Pooled: true, Ranks: ranks, Batch: 64, Sequences: 4 << r.IntN(3), TokenTime: step / 64}, engine.Config{})
@@ -261,7 +260,7 @@ func TestQueryWaitsForOneBatch(t *testing.T) {
 
 // With room for one model, a chat waits for neither a whole job nor a reload after every batch.
 func TestChatPassesAnEmbeddingJob(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const load, step = 3 * time.Second, time.Second
 		var loads atomic.Int32
 		p := engine.NewPool(engine.PoolConfig{MaxLoaded: 1, KeepAlive: -1, Estimate: func(engine.Spec) (engine.Memory, error) { return engine.Memory{}, nil },

@@ -8,16 +8,16 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
 
 // withReplica runs a test in virtual time on two engines of two slots each.
 func withReplica(t *testing.T, test func(t *testing.T, first, second *engine.Engine, replica *engine.Replica)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		o, c := enginetest.Options{StepTime: 30 * time.Millisecond}, engine.Config{Parallel: 2, QueueLimit: 1}
 		first, _ := start(t, o, c)
 		second, _ := start(t, o, c)
@@ -135,7 +135,7 @@ func TestOneUserEndsUpOnTheFasterReplica(t *testing.T) {
 		"slower than expected": {90 * time.Millisecond, 1, 1},
 		"known to be slower":   {90 * time.Millisecond, 3, 0},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			first, _ := start(t, enginetest.Options{StepTime: 30 * time.Millisecond}, engine.Config{Parallel: 2})
 			second, _ := start(t, enginetest.Options{StepTime: c.step}, engine.Config{Parallel: 2})
 			first.AddUnequalReplica(second, c.factor)
@@ -164,7 +164,7 @@ func (b *contendedGPU) Decode(batch *engine.Batch) error {
 }
 
 func TestAReplicaThatAGameHadSlowedGetsWorkAgain(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gpu := &contendedGPU{Backend: enginetest.New(enginetest.Options{StepTime: 30 * time.Millisecond})}
 		fast := engine.New(gpu, engine.Config{Parallel: 1})
 		defer fast.Close(context.Background())

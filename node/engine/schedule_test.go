@@ -5,9 +5,9 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -60,7 +60,7 @@ func TestPlan(t *testing.T) {
 func TestGapBesideLongPrompt(t *testing.T) {
 	for _, budget := range []int{16, 64, 256} {
 		t.Run(fmt.Sprintf("budget %d", budget), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				const stepTime, tokenTime = 10 * time.Millisecond, time.Millisecond
 				chunkTime := stepTime + time.Duration(budget)*tokenTime
 				e, _ := start(t, enginetest.Options{Context: 5000, StepTime: stepTime, TokenTime: tokenTime},
@@ -85,7 +85,7 @@ func TestGapBesideLongPrompt(t *testing.T) {
 
 // TestStepTime lets the engine find the chunk that keeps its aim.
 func TestStepTime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e, b := start(t, enginetest.Options{Context: 5000, TokenTime: time.Millisecond}, engine.Config{StepTime: 40 * time.Millisecond})
 		stream := submit(t, e, engine.Request{Tokens: words(t, "x")})
 		next(t, stream)
@@ -102,7 +102,7 @@ func TestStepTime(t *testing.T) {
 }
 
 func TestChunksDoubleWhileSeveralPromptsWait(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e, b := start(t, enginetest.Options{Context: 5000, TokenTime: time.Millisecond}, engine.Config{StepTime: 40 * time.Millisecond})
 		stream := submit(t, e, engine.Request{Tokens: words(t, "x")})
 		next(t, stream)
@@ -132,7 +132,7 @@ func TestSlowStepsKeepChunkMin(t *testing.T) {
 		"slow attention":   {enginetest.Options{ChunkMin: 128, TokenTime: 50 * time.Millisecond}, 32, 32},
 		"bounded duration": {enginetest.Options{ChunkMin: 128, TokenTime: 500 * time.Millisecond}, 120, 128},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c.options.Context = 5000
 			e, b := start(t, c.options, engine.Config{})
 			submit(t, e, engine.Request{Tokens: words(t, prompt(4000)), MaxTokens: 1}).Wait()
@@ -146,7 +146,7 @@ func TestSlowStepsKeepChunkMin(t *testing.T) {
 // TestShortPromptBesideLong: a short request must not wait for a long one to be
 // computed.
 func TestShortPromptBesideLong(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e, _ := start(t, enginetest.Options{Context: 8000, TokenTime: time.Millisecond}, engine.Config{})
 		long := submit(t, e, engine.Request{Tokens: words(t, prompt(6000)), MaxTokens: 1})
 		time.Sleep(time.Millisecond)

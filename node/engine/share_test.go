@@ -6,9 +6,9 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -40,7 +40,7 @@ func TestSharingSurvivesOtherEvents(t *testing.T) {
 	const nothing, lost, cancelled, helperAsked, ownerAsked, kinds = 0, 1, 2, 3, 4, 5
 	text := strings.Repeat("a long text ", 125)
 	for seed := range 60 {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			random, o := rand.New(rand.NewPCG(uint64(seed), 88)), sharingModel(seed%2 == 0)
 			if seed%3 > 0 {
 				o.KVPool, o.Unified = o.Context, seed%3 == 2
@@ -87,7 +87,7 @@ func TestSharingSurvivesOtherEvents(t *testing.T) {
 }
 
 func TestASharedPrefillMeasuresBothEngines(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const doubles = 3000
 		firsts := []time.Duration{time.Millisecond, 3 * time.Millisecond}
 		var engines []*engine.Engine
@@ -118,7 +118,7 @@ func TestASharedPrefillMeasuresBothEngines(t *testing.T) {
 
 func TestAWrongCutIsNotUsed(t *testing.T) {
 	for wrong := range 2 {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var engines [2]*engine.Engine
 			for i := range engines {
 				o := sharingModel(false)
@@ -160,7 +160,7 @@ func (c *cards) DecodeBack(b *engine.Batch, cut int, data []byte) error {
 
 func TestAGPUExportsDuringItsLayers(t *testing.T) {
 	const tokens, block = 6400, 64
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		o := sharingModel(false)
 		o.Context = 2 * tokens
 		o.KVLayers = 1 // as on the shelf

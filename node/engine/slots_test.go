@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -68,7 +68,7 @@ func TestImagesMoveWithAnEmptySequence(t *testing.T) {
 // of the first.
 func TestRecurrentDraftsAcrossGaps(t *testing.T) {
 	for slots, want := range map[string]bool{"xxxx": true, "-xxx": true, "xx-x": true, "x-x-": true, "x-xx": false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			o := enginetest.Options{Sequences: 4, Recurrent: true, Rollback: 3, Script: repeating(30), StepTime: time.Millisecond}
 			e, _ := stepped(t, o, engine.Config{Parallel: 4, Speculate: true})
 			for i, slot := range slots {

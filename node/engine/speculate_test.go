@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -93,7 +93,7 @@ func TestDraftLengthFollowsBenefit(t *testing.T) {
 		{"four random streams", nil, cpu, 1, 4, 0.99},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				run := func(speculate bool) float64 {
 					p := newStaged(t, enginetest.Options{Script: c.script}, c.depth)
 					p.token = c.token
@@ -108,7 +108,7 @@ func TestDraftLengthFollowsBenefit(t *testing.T) {
 }
 
 func TestDraftAccounting(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		o := enginetest.Options{Script: repeating(30), StepTime: 9 * time.Millisecond, TokenTime: time.Millisecond}
 		e, b := start(t, o, engine.Config{Speculate: true})
 		request := engine.Request{Tokens: words(t, "hello"), MaxTokens: 1000}
@@ -129,7 +129,7 @@ func TestDraftAccounting(t *testing.T) {
 }
 
 func TestRefusedRollback(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		o, failures := enginetest.Options{Script: repeating(30)}, 0
 		p := newStaged(t, o, 1)
 		p.refuse = true
@@ -145,7 +145,7 @@ func TestDraftModel(t *testing.T) {
 	const text = "abcdefghijklmnopqrstuvwxyz0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	for _, kind := range []string{"attention", "recurrent", "broken"} {
 		t.Run(kind, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				d := newCounter(t, kind == "recurrent")
 				if kind == "broken" {
 					d.fail = errors.New("broken")

@@ -3,9 +3,9 @@ package engine_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -249,7 +249,7 @@ func TestSlowRestores(t *testing.T) {
 		"slow bus, insisting": {export: time.Second, always: true, restored: 192},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				o := enginetest.Options{Sequences: 1, TokenTime: time.Millisecond, ExportTime: c.export}
 				stall := time.Second
 				o.FailImport = func(int) error {

@@ -2,13 +2,12 @@ package models
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func TestBackgroundHashGivesWayToAWantedFile(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var s Store
 		s.peers.init()
 		pauses := func(path string, want time.Duration) {

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/models/gguf"
 )
 
@@ -82,7 +82,7 @@ func TestCopyUsesAll(t *testing.T) {
 func TestCopyFromBadPeersOnly(t *testing.T) {
 	for name, vice := range vices {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := impatientStore(t)
 				bad := honest(t, "box-"+name, tiny()).with(func(n *node) { vice.spoil(n, tiny()) })
 				_, err := s.CopyFromPeers(context.Background(), offer("m", tiny()), []PeerSource{bad}, nil)
@@ -115,7 +115,7 @@ func TestCopyWithBadPeers(t *testing.T) {
 		for place := range 3 {
 			t.Run(fmt.Sprint(name, "/", place), func(t *testing.T) {
 				t.Parallel()
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					s := impatientStore(t)
 					var sources []PeerSource
 					for i := range 3 {
@@ -170,7 +170,7 @@ func TestCopyFromFlakyPeers(t *testing.T) {
 // TestCopyHangingPeer: the last chunks do not wait for a node that does not
 // answer, and it is left alone.
 func TestCopyHangingPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := peerStore(t)
 		s.peers.stall = time.Hour // no timeout frees a chunk
 		slow := honest(t, "slow", tiny()).with(func(n *node) { vices["hangs"].spoil(n, tiny()) })

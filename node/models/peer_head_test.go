@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
+	"testing/synctest"
 
-	"tandem/internal/bubble"
 	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
@@ -111,7 +111,7 @@ func TestCopyHeadOfModelThatIsHere(t *testing.T) {
 func TestCopyHeadFromBadPeers(t *testing.T) {
 	for name, vice := range vices {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				bad := func() *node { return honest(t, "bad", tiny()).with(func(n *node) { vice.spoil(n, tiny()) }) }
 				good := func() *node { return honest(t, "good", tiny()) }
 				s := impatientStore(t)

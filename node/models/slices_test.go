@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/models/slice"
 )
@@ -130,7 +130,7 @@ func TestSliceWithBadPeers(t *testing.T) {
 	for name, vice := range vices {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s, bad := impatientStore(t), honest(t, "bad", deepModel()).with(func(n *node) { vice.spoil(n, deepModel()) })
 				fetchSlice(t, s, 8, 12, bad, honest(t, "a", deepModel()), honest(t, "b", deepModel()))
 				if name != "flips" && name != "dies" {

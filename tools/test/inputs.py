@@ -26,7 +26,7 @@ AREAS = {
     "manual": "README.md docs/*",
     "windows": "*_windows.go *_windows_test.go tools/windows/*",
     "macos": "*_darwin.go *_darwin_test.go tools/macos/*",
-    "go-tests": "*_test.go */testdata/* internal/simulation/* internal/household/* internal/bubble/* internal/need/* internal/smoke/*",
+    "go-tests": "*_test.go */testdata/* internal/simulation/* internal/household/* internal/need/* internal/smoke/*",
     "web": "webui/*",
     "routing": "scheduler/* internal/routing/* internal/gain/* node/internal/planner/*",
     "drivers": "node/engine/llama/* node/engine/stock/* node/engine/internal/* node/engine/stageio/*",
@@ -42,7 +42,7 @@ PROGRAM = "core drivers routing"
 PORTABILITY = "node/*.c node/*.cpp node/*.h xfer/*.c xfer/*.h cpucheck/* internal/platform/*"
 GUEST = "packaging tools/vm/run.py tools/vm/guest.py tools/vm/node.py tools/vm/agent.py tools/vm/image.sh tools/vm/pack_engine.py"
 SERVICE = f"{GUEST} tools/vm/service.py cli/service*.go internal/platform/* internal/ownfiles/* node/internal/datadir/*"
-SIMULATION = "internal/simulation/* internal/household/* internal/bubble/*"
+SIMULATION = "internal/simulation/* internal/household/*"
 ENGINE = "node/engine/* node/models/gguf/* node/internal/engines/* node/internal/layout/* node/internal/runner/*"
 PIPELINE = "node/models/slice/* node/internal/pipeline/* node/internal/stageplan/* node/internal/stagecheck/*"
 

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/sys/windows/svc"
-
-	"tandem/internal/bubble"
 )
 
 func TestServiceReportsProgressWhileItDrains(t *testing.T) {
 	for _, command := range []svc.Cmd{svc.Stop, svc.PreShutdown} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			requests, report, drained, code := make(chan svc.ChangeRequest), make(chan svc.Status), make(chan struct{}), make(chan uint32)
 			go func() {
 				_, c := serviceHandler{t.Context(), func(ctx context.Context) error {

@@ -9,9 +9,9 @@ import (
 	"net/netip"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/platform"
 	"tandem/internal/sockets"
 	"tandem/internal/sockets/memnet"
@@ -29,7 +29,7 @@ type pair struct {
 }
 
 func inPair(t *testing.T, test func(*testing.T, *pair)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var n memnet.Network
 		p := &pair{clientHost: n.AddHost(netip.MustParseAddr("127.0.1.1"), link), serverHost: n.AddHost(netip.MustParseAddr("127.0.1.2"), link)}
 		p.dialler, p.owner = p.clientHost.NewProcess(), p.serverHost.NewProcess()

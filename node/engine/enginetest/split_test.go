@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/internal/pipeline/group"
@@ -95,7 +95,7 @@ func faults(parts []*enginetest.Backend) (err error) {
 }
 
 func TestWeightsNameTheFile(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := loadFile(t, modelFile(t, gguftest.Llama().Writer(), 7), engine.StageOptions{})
 		if got := write(t, b, b.Decode); got != wholeText(t, 7) || got == wholeText(t, 8) || got == wholeText(t, 0) {
 			t.Errorf("got %q, want %q and no other model's text", got, wholeText(t, 7))
@@ -140,7 +140,7 @@ func TestStages(t *testing.T) {
 		"reversed activations": {tamper: func(in, _ []float32) { slices.Reverse(in) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				m := gguftest.Llama()
 				m.Layers = 6
 				var stages []*enginetest.Backend
@@ -190,7 +190,7 @@ func TestTensorRanks(t *testing.T) {
 		"a share twice":   {addends: []int{1, 1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				model, shares := modelFile(t, gguftest.Divisible("llama"), 7), []int{1, 1, 2}
 				header, err := gguf.Open(model)
 				check(t, err)
@@ -239,7 +239,7 @@ func TestTensorRanks(t *testing.T) {
 func TestExpertHelpers(t *testing.T) {
 	for name, helpers := range map[string][]int{"intact": {0, 1}, "a missing helper": {0}, "a helper twice": {1, 1}} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				model := modelFile(t, gguftest.Divisible("qwen3moe"), 7)
 				header, err := gguf.Open(model)
 				check(t, err)

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/scheduler"
 )
 
@@ -48,7 +48,7 @@ func testJob(parts int, pace map[member.ID]time.Duration, fails func(member.ID, 
 
 func TestJobActsLikeOneNode(t *testing.T) {
 	for seed := range uint64(300) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			parts, pace := 1+random.IntN(20), map[member.ID]time.Duration{}
 			for _, id := range []member.ID{"a", "b", "c"} {
@@ -90,7 +90,7 @@ func TestJobEnds(t *testing.T) {
 		"all are lost":    {map[member.ID]time.Duration{"a": s, "b": 2 * s}, errNodeLost, errNodeLost, time.Hour, 2 * s},
 		"cancelled":       {map[member.ID]time.Duration{"a": 9 * s, "b": 9 * s}, nil, context.DeadlineExceeded, s, s},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), c.limit)
 			defer cancel()
 			j, held := testJob(12, c.pace, func(member.ID, part) error { return c.fails })

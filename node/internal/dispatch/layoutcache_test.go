@@ -2,14 +2,14 @@ package dispatch
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 )
 
 func TestLayoutCacheForgets(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var c layoutCache
 		put := func(width, rows int, projector string) {
 			layout := engine.ImageLayout{Chunks: []engine.ImageChunk{{Rows: rows, Positions: rows}}}

@@ -5,9 +5,9 @@ import (
 	"math"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/internal/layout"
 )
 
@@ -18,7 +18,7 @@ func speedRatio(e *Engine) float64 {
 
 func TestARunningNodeCorrectsACard(t *testing.T) {
 	c := installed(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, d := machine(c, "gpu", 2, map[string]string{"A": "slow", "B": "fast"})
 		e := s.Default()
 		e.MeasureGPUs(t.Context())
@@ -62,7 +62,7 @@ func TestEachRateOfACardIsCorrectedByItself(t *testing.T) {
 
 func TestAFullCardIsMeasuredOnceItHasRoom(t *testing.T) {
 	c := installed(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, d := machine(c, "gpu", 2, map[string]string{"A": "fast", "B": "slow"})
 		d.devices[1].FreeBytes, d.devices[1].TotalBytes = 0, 24<<30
 		e := s.Default()
@@ -81,7 +81,7 @@ func TestAFullCardIsMeasuredOnceItHasRoom(t *testing.T) {
 
 func TestSpeedsOfRelease060AreUsedAndChecked(t *testing.T) {
 	c := installed(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, _ := machine(c, "gpu", 2, nil)
 		dir, _ := json.Marshal(s.Default().Dir)
 		old := `{"engine":` + string(dir) + `,"threads":0,"gpus":{},"cards":{"card A":{"prefill":1e7,"decode":1e6},"card B":{"prefill":2e7,"decode":2e6}}}`

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
@@ -246,7 +246,7 @@ func TestIntegratedGPUMustBeatTheCPU(t *testing.T) {
 		gpuLayers int
 		used      bool
 	}{{"fast", -1, true}, {"slow", -1, false}, {"slow", 999, true}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			settings := installed(t)
 			settings.GPULayers = c.gpuLayers
 			s, _ := machine(settings, "igpu", 1, map[string]string{"": "timed", "A": c.fault})
@@ -276,7 +276,7 @@ func TestRealEnginePassesTheSelfTest(t *testing.T) {
 
 func TestCardsAreMeasuredAtEachStartUntilResultsAgree(t *testing.T) {
 	c := installed(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for i, start := range []struct {
 			a     string
 			loads int

@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
@@ -128,7 +127,7 @@ type slowGPU struct {
 func (d slowGPU) Devices() []engine.Device { return []engine.Device{{FreeBytes: <-d.free}} }
 
 func TestStatusDoesNotWaitForAHungGPU(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		free := make(chan int64, 1)
 		e := &Engine{Dir: "stock", Driver: slowGPU{free: free}}
 		expect := func(bytes int64, wait time.Duration) {

@@ -3,10 +3,10 @@ package fleet
 import (
 	"encoding/json"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/node/internal/reports"
 	"tandem/scheduler"
 )
@@ -25,7 +25,7 @@ func TestRestFollowsThePeers(t *testing.T) {
 		"unheard":       {member.Alive, `{"ready":true,"idle":true}`, false, false, false, time.Hour},
 		"failed":        {member.Failed, `{"ready":true}`, false, true, true, time.Hour},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			fl := reportingPeers()
 			fl.mu.views = map[member.ID]*view{"b": {member: member.Member{State: c.state}, sync: viewSync{complete: c.complete}}}
 			if err := fl.learn("b", tellLoad, []byte(c.load), nil); err != nil {

@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
 	"tandem/node/models"
@@ -15,7 +15,7 @@ import (
 
 // A retrieval pipeline embeds its query and sends the chat at once.
 func TestAnEndedRequestForAnotherModelIsNoLoad(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fl := reportingPeers("b")
 		chat, embedder := reports.Target{Model: models.Model{Name: "m", Digest: "d1"}}, reports.Target{Model: models.Model{Name: "e", Digest: "d2"}}
 		b := fl.mu.views["b"]

@@ -2,16 +2,16 @@ package fleet
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/node/internal/mesh"
 )
 
 func TestAWokenNodeWaitsBrieflyForPeersThatWereAway(t *testing.T) {
 	for state, want := range map[member.State]bool{member.Failed: true, member.Draining: true, member.Alive: false, member.Sleeping: false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			fl := reportingPeers()
 			fl.mesh, fl.env.Config.SleepAfter = &mesh.Mesh{}, time.Minute
 			caller := &view{member: member.Member{State: member.Alive}}

@@ -9,9 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func TestSleepReturnsAfterTheResume(t *testing.T) {
@@ -28,7 +27,7 @@ func TestSleepReturnsAfterTheResume(t *testing.T) {
 		"has no effect":           {ends: time.Second, suspends: never, returns: time.Second + suspendGrace, want: "still running"},
 		"hangs":                   {ends: never, suspends: never, returns: commandTimeout, want: "did not end"},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			wall := func() time.Time {
 				if time.Since(start) >= c.suspends {
@@ -54,7 +53,7 @@ func TestSleepReturnsAfterTheResume(t *testing.T) {
 }
 
 func TestSleepNoticesAResumeWithAnEarlierClock(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		wall := func() time.Time {
 			if time.Since(start) >= time.Second {

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/internal/proc"
 )
 
@@ -22,7 +21,7 @@ func wantFor(r *Runner[string], d time.Duration, wanted map[string]Job) {
 }
 
 func TestFailuresBackOffAndAreReportedOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began, reported := time.Now(), 0
 		var runs []int
 		r := New(&proc.Env{Stopping: t.Context()}, Pauses{Min: time.Second, Max: 4 * time.Second}, func(string, error) { reported++ })
@@ -44,7 +43,7 @@ func TestFailuresBackOffAndAreReportedOnce(t *testing.T) {
 }
 
 func TestOnlyACancellableJobEndsWhenItIsNotWanted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		running := map[bool]chan struct{}{true: make(chan struct{}, 5), false: make(chan struct{}, 5)}
 		job := func(cancel bool) Job {
 			return Job{Cancel: cancel, Run: func(ctx context.Context) error {

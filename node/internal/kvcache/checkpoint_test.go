@@ -14,9 +14,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/need"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
@@ -441,7 +441,7 @@ func (h *hybrid) converseAtRandom(seed int) {
 }
 
 // Sub-agents of a hybrid model each get the state after their common prefix, and share its rows.
-func TestHybridSharesTheRowsOfAPrefix(t *testing.T) { bubble.Test(t, shareTheRowsOfAPrefix) }
+func TestHybridSharesTheRowsOfAPrefix(t *testing.T) { synctest.Test(t, shareTheRowsOfAPrefix) }
 
 func shareTheRowsOfAPrefix(t *testing.T) {
 	var together atomic.Int64

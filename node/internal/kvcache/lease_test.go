@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/xfer"
@@ -16,7 +16,7 @@ import (
 // its turn without holding anything, or hears that this node is full. What is given back
 // twice counts once.
 func TestLentBlocks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		shape := block.Shape{Layers: []block.Layer{{K: block.Row{Type: block.F16, Values: 32}, V: block.Row{Type: block.F16, Values: 32}}}}
 		store, err := kvstore.Open(kvstore.Options{RAMBytes: 1 << 20, Shapes: func(block.Fingerprint) (block.Shape, bool) { return shape, true }})
 		if err != nil {

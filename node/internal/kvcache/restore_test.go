@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 )
@@ -22,7 +22,7 @@ func TestRestoreBudget(t *testing.T) {
 		"slower than prefill": {time.Second, 14 * time.Second, errSlowerThanPrefill},
 		"frozen":              {time.Hour, 13 * time.Second, errSlowerThanPrefill},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			store, err := kvstore.Open(kvstore.Options{RAMBytes: 1 << 10})
 			if err != nil {
 				t.Fatal(err)

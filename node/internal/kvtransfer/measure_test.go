@@ -3,15 +3,15 @@ package kvtransfer
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/xfer"
 )
 
 func TestProbePlan(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for i, c := range []struct {
 			last    probeKind
 			age     time.Duration
@@ -49,7 +49,7 @@ func TestProbePlan(t *testing.T) {
 }
 
 func TestOnlyDoubtfulFiguresAreProbed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBulkWays(func(member.ID, float64, float64) {})
 		want := func(what string, after time.Duration, doubt bool) {
 			t.Helper()

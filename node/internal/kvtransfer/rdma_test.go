@@ -4,15 +4,15 @@ import (
 	"errors"
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/xfer"
 )
 
 func TestASlowLinkGetsARate(t *testing.T) {
 	for _, speed := range []float64{100e3, 1.5e6, 125e6, 12e9} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			rate, err := readRate(probeBytes, func(bytes int) error {
 				time.Sleep(time.Duration(float64(bytes) / speed * float64(time.Second)))

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 // watched is a Controller whose GPU a test can take.
@@ -41,7 +39,7 @@ func (w *watched) after(d time.Duration, taken bool, want string) {
 }
 
 func TestAnotherProgramPausesUntilTheGPUHasBeenFree(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := watch(t)
 		w.after(PollInterval, true, "") // a spike
 		w.after(PollInterval, false, "")
@@ -54,7 +52,7 @@ func TestAnotherProgramPausesUntilTheGPUHasBeenFree(t *testing.T) {
 }
 
 func TestResumeOverrulesOnlyTheCurrentProgram(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := watch(t)
 		w.after(time.Minute, true, "a game")
 		w.Resume()
@@ -65,7 +63,7 @@ func TestResumeOverrulesOnlyTheCurrentProgram(t *testing.T) {
 }
 
 func TestARequestedPauseAndAProgramOverlap(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := watch(t)
 		timed := w.Pause(time.Hour).Detail
 		w.after(30*time.Minute, true, timed)
@@ -76,7 +74,7 @@ func TestARequestedPauseAndAProgramOverlap(t *testing.T) {
 }
 
 func TestANewRequestReplacesTheTimeLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var applied []bool
 		c := New(func(s State) { applied = append(applied, s.Paused) })
 		c.Resume()

@@ -3,11 +3,11 @@ package planner
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
@@ -46,7 +46,7 @@ func TestTheLeaderPlacesModelsIfItCan(t *testing.T) {
 }
 
 func TestAPlanOutlivesAnElection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &Planner{env: &proc.Env{ID: "a", Started: time.Now(), Config: config.Config{Planner: plannerAuto}}}
 		views, led := peers(), quorum.Status{HasQuorum: true, Leader: "a"}
 		expect := func(when string, q quorum.Status, want string) {

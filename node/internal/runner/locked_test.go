@@ -3,14 +3,13 @@ package runner
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func TestLockedWeightsAreGivenUpOnlyInAShortage(t *testing.T) {
 	for later, want := range map[int64]bool{3 << 30: false, 1 << 30: true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			start := time.Now()

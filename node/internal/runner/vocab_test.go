@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/proc"
@@ -22,7 +21,7 @@ func (r *countedReader) Close() { r.closed.Add(1) }
 
 func TestIdleVocabularyWorkerIsClosed(t *testing.T) {
 	for _, inWorker := range []bool{true, false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			v := &Idle(&proc.Env{Config: config.Config{Engine: "embedded"}}).Vocabs
 			source := &countedReader{}
 			o := &Vocab{key: " ", ready: make(chan struct{}), source: source, inWorker: inWorker}

@@ -6,12 +6,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func TestTheSystemStaysAwakeOnlyDuringWork(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		var working, held atomic.Bool
 		var holds atomic.Int32

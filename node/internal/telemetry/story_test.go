@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/internal/story"
 	"tandem/node/internal/event"
 )
@@ -46,7 +46,7 @@ func TestAStoryHasTheRecordedTimes(t *testing.T) {
 }
 
 func TestAStoryKeepsTheTimeLostOnAnAliasFirstModel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		tl := NewTimelines("desk", nil, nil)
 		began := time.Now()
 		first := story.JournalOf(tl.Follow(t.Context(), "r"))
@@ -64,7 +64,7 @@ func TestAStoryKeepsTheTimeLostOnAnAliasFirstModel(t *testing.T) {
 }
 
 func TestAStoryAwaitsTheEndOfItsRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		tl := NewTimelines("desk", nil, nil)
 		ctx := tl.Follow(t.Context(), "r")
 		if tl.Story(ctx, "r", "app") != nil {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/internal/routing"
 	"tandem/node/chat"
 	"tandem/node/internal/config"
@@ -58,7 +57,7 @@ func (w *watched) enter(t *testing.T, tenant string, priority int) (*slot, error
 }
 
 func TestChecksAreRareWhileIdle(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := watch(t)
 		for _, frozen := range []bool{false, true} {
 			w.frozen.Store(frozen)
@@ -83,7 +82,7 @@ func TestChecksAreRareWhileIdle(t *testing.T) {
 }
 
 func TestRequestsLeaveAFrozenServer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := watch(t)
 		sl, _ := w.enter(t, "", 0)
 		if time.Sleep(10*time.Minute + time.Second); sl.alive.Err() != nil {
@@ -99,7 +98,7 @@ func TestRequestsLeaveAFrozenServer(t *testing.T) {
 }
 
 func TestQueueIsFairAndBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := watch(t)
 		var slots []*slot
 		for i, tenant := range []string{"batch", "batch", "batch", "batch", "batch", "batch", "chat", "urgent"} {

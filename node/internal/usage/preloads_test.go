@@ -2,13 +2,12 @@ package usage
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"tandem/internal/bubble"
 )
 
 func TestHandOverWaitsForTheOutcomeOfAPreload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := openIn(t.TempDir())
 		record := s.ExpectPreload()
 		time.AfterFunc(time.Millisecond, func() { record(Preloads{Count: 1}) })

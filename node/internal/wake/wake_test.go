@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/bubble"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
@@ -26,7 +25,7 @@ const timeout = 90 * time.Second
 
 // withSleepers runs a test in virtual time, in which attic and cellar sleep. packets counts the wakes sent.
 func withSleepers(t *testing.T, test func(t *testing.T, ss *Sleepers, packets *atomic.Int64)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var packets atomic.Int64
 		ctx, cancel := context.WithCancel(t.Context())
 		env := &proc.Env{Log: slog.New(slog.DiscardHandler), Events: event.NewHub("desk"), Requests: ctx,

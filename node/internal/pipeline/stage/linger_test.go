@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/bubble"
 	"tandem/node/internal/proc"
 )
 
@@ -26,7 +25,7 @@ func TestLayersLingerOnlyWhileTheyAreOfUse(t *testing.T) {
 		"an unload":          {shape: "a", before: func(l *loaded) { l.unfit.Store(true) }},
 		"an older head":      {shape: "a", olderHead: true},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			sv, l, closed := serverWithLayers()
 			if c.before != nil {
 				c.before(l)
@@ -43,7 +42,7 @@ func TestLayersLingerOnlyWhileTheyAreOfUse(t *testing.T) {
 }
 
 func TestANewSessionWaitsForTheOldOne(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		sv, l, closed := serverWithLayers()
 		if sv.takeOver(t.Context(), "digest", "a") != nil {
 			t.Error("layers in use were taken over")
