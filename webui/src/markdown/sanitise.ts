@@ -46,7 +46,7 @@ function mayKeep(element: Element, attribute: string, value: string): boolean {
 
 /** safeNodes makes nodes of HTML: no script, style, form, id, or address other than http, https, mailto and pictures in place. */
 export function safeNodes(html: string): DocumentFragment {
-  return purify.sanitize(html, rules);
+  return purify.sanitize(html, rules) ?? document.createDocumentFragment();
 }
 
 class SafeRenderer extends Renderer {

@@ -1,0 +1,79 @@
+import{B as e,D as t,G as n,M,Ot as m,Q as a,R,T,_t as c,bt as g,ft as u,kt as d,x,z}from"./index-6mvspaWX.js";import{h,i,l}from"./cluster-Ck4NhENw.js";import{n as _,r,t as y}from"./Page-DDRDcBtF.js";import{t as b}from"./Markdown-CkMwMtio.js";var f=[{program:`claude`,title:`Claude Code`,ca_variable:`NODE_EXTRA_CA_CERTS`,limits:`Web search and the auto permission mode need Anthropic's servers, and are turned off.`,context_min:40960,reserve:13e3,env:[`CLAUDE_CODE_PROVIDER_MANAGED_BY_HOST=1`,`ANTHROPIC_BASE_URL={url}`,`ANTHROPIC_AUTH_TOKEN={key}`,`ANTHROPIC_API_KEY=`,`ANTHROPIC_DEFAULT_OPUS_MODEL={model}`,`ANTHROPIC_DEFAULT_SONNET_MODEL={model}`,`ANTHROPIC_DEFAULT_HAIKU_MODEL={model}`,`CLAUDE_CODE_SUBAGENT_MODEL={model}`],args:[`--model={model}`,`--settings={"permissions": {"deny": ["WebSearch"], "disableAutoMode": "disable"}, "env": {
+    "ANTHROPIC_BASE_URL": "{url}",
+    "CLAUDE_CODE_MAX_CONTEXT_TOKENS": "{context}", "CLAUDE_CODE_MAX_OUTPUT_TOKENS": "{output}",
+    "API_TIMEOUT_MS": "3600000", "CLAUDE_STREAM_IDLE_TIMEOUT_MS": "3600000"}}`]},{program:`codex`,title:`Codex`,ca_variable:`CODEX_CA_CERTIFICATE`,limits:`Tools that OpenAI hosts, such as web search, are left out. Codex compacts by its own token estimate; if it reports a full context first, enter /compact.`,context_min:32768,reserve:0,env:[`TANDEM_API_KEY={key}`],args:[`--config=model="{model}"`,`--config=model_provider="tandem"`,`--config=model_providers.tandem={name="tandem", base_url="{url}/v1", wire_api="responses", env_key="TANDEM_API_KEY", stream_idle_timeout_ms=3600000}`,`--config=model_context_window={context}`,`--config=model_auto_compact_token_limit={input}`,`--config=web_search="disabled"`]},{program:`opencode`,title:`opencode`,ca_variable:`NODE_EXTRA_CA_CERTS`,limits:`Its compaction uses another system prompt, so the conversation is prefilled again then.`,context_min:32768,reserve:0,env:[`TANDEM_API_KEY={key}`,`OPENCODE_CONFIG_CONTENT={"model": "tandem/{model}", "small_model": "tandem/{model}",
+    "provider": {"tandem": {"npm": "@ai-sdk/openai-compatible",
+      "options": {"baseURL": "{url}/v1", "apiKey": "{env:TANDEM_API_KEY}", "timeout": 3600000},
+      "models": {"{model}": {"tool_call": true, "limit": {"context": {context}, "output": {output}}}}}}}`],args:[]}];function S(e,t,n,{limit:M,fast:m}){return f.map(({program:R,title:T,limits:c,env:g,args:u,context_min:d,reserve:x})=>{let z=M||d,h=m?Math.max(m,Math.min(z,d)):z,i=Math.min(h>>2,32e3),l={url:e,model:t,key:n,context:h+x,output:i,input:h-i},_=e=>e.replace(/\{(\w+)\}/g,(e,t)=>`${l[t]}`).replace(/=(.+)/s,(e,t)=>`='${t.replaceAll(`'`,`'\\''`)}'`),r=`This model has a context of ${a(z)} tokens, and ${T} needs ${a(d)} to finish a long task. If a machine’s \`--ctx\` or its memory is the limit, raise \`--ctx\` or set \`--kv-type q8_0\` there. Otherwise choose another model.`;return{title:T,note:`Run \`tandem launch ${R}\`, or this command. The model needs tool calls and a context of ${a(d)} tokens or more. ${c}`,warning:z<d?r:void 0,language:`bash`,code:[...g,R,...u].map(_).join(` \\
+  `)}})}var C=`hf.co/sentence-transformers/all-MiniLM-L6-v2`,w=`hf.co/cross-encoder/ms-marco-MiniLM-L6-v2`;function s(e,t,n,{embedder:M,reranker:m}){let a=[M?``:C,m?``:w].filter(Boolean).map(e=>`tandem pull ${e}   # on a machine
+`),R=/:[^/]+$/.test(t)?t:`${t}:latest`;return{title:`Open WebUI`,note:`This sets up chat and documents; then open port 3000. Open WebUI reads these values at its first start, and later only from Admin Settings. In a container, localhost is the container: use an address in your network. To pull and delete models from there, use a key for infer+models.`,language:`bash`,code:`${a.join(``)}cat > open-webui.env <<'EOF'
+OLLAMA_BASE_URL=${e}
+OLLAMA_API_CONFIGS={"0":{"key":"${n}"}}
+ENABLE_OPENAI_API=false
+DEFAULT_MODELS=${R}
+RAG_EMBEDDING_ENGINE=ollama
+RAG_EMBEDDING_MODEL=${M??C}
+RAG_EMBEDDING_BATCH_SIZE=32
+RAG_OLLAMA_API_KEY=${n}
+ENABLE_RAG_HYBRID_SEARCH=true
+RAG_TOP_K=10
+RAG_RERANKING_ENGINE=external
+RAG_RERANKING_MODEL=${m??w}
+RAG_EXTERNAL_RERANKER_URL=${e}/v2/rerank
+RAG_EXTERNAL_RERANKER_API_KEY=${n}
+EOF
+docker run -d -p 3000:8080 --env-file open-webui.env \\
+  -v open-webui:/app/backend/data ghcr.io/open-webui/open-webui:main
+# Or, after pip install open-webui:
+# env $(cat open-webui.env) open-webui serve --port 3000`}}var E={title:`Trust the certificate`,note:`Run this in the directory of the downloaded file, in the shell that starts the client. Compare the file with the output of “tandem tls export” if you do not trust the network.`,language:`bash`,code:`export NODE_EXTRA_CA_CERTS=$PWD/tandem-ca.crt   # JavaScript, Claude Code, opencode
+export CODEX_CA_CERTIFICATE=$PWD/tandem-ca.crt  # Codex
+export SSL_CERT_FILE=$PWD/tandem-ca.crt         # curl, Python, ollama; hides the system’s authorities`};function D(e,t,n,M={},m={}){return[{title:`curl`,language:`bash`,code:`curl -N ${e}/v1/chat/completions \\
+  -H "Authorization: Bearer ${n}" \\
+  -H "Content-Type: application/json" \\
+  -d '{"model": "${t}", "stream": true,
+       "messages": [{"role": "user", "content": "Hello"}]}'`},{title:`openai, Python`,language:`python`,code:`from openai import OpenAI
+
+client = OpenAI(base_url="${e}/v1", api_key="${n}")
+answer = client.chat.completions.create(
+    model="${t}",
+    messages=[{"role": "user", "content": "Hello"}],
+)
+print(answer.choices[0].message.content)`},{title:`openai, JavaScript`,language:`javascript`,code:`import OpenAI from "openai";
+
+const client = new OpenAI({ baseURL: "${e}/v1", apiKey: "${n}" });
+const answer = await client.chat.completions.create({
+  model: "${t}",
+  messages: [{ role: "user", content: "Hello" }],
+});
+console.log(answer.choices[0].message.content);`},{title:`Ollama clients`,note:`The ollama command and everything built for it take the address from the environment. The command sends no key: if the machine requires one, start it with --trust-network and the client’s network.`,language:`bash`,code:`export OLLAMA_HOST=${e}
+ollama run ${t} "Hello"`},s(e,t,n,m),{title:`Continue`,note:`In config.yaml:`,language:`yaml`,code:`models:
+  - name: tandem
+    provider: openai
+    model: ${t}
+    apiBase: ${e}/v1
+    apiKey: ${n}
+    roles: [chat, edit]`},{title:`aider`,language:`bash`,code:`export OPENAI_API_BASE=${e}/v1
+export OPENAI_API_KEY=${n}
+aider --model openai/${t}`},...S(e,t,n,M),{title:`anthropic, Python`,language:`python`,code:`from anthropic import Anthropic
+
+client = Anthropic(base_url="${e}", api_key="${n}")
+answer = client.messages.create(
+    model="${t}",
+    max_tokens=500,
+    messages=[{"role": "user", "content": "Hello"}],
+)
+print(answer.content[0].text)`},{title:`ollama, Python`,language:`python`,code:`from ollama import Client
+
+client = Client(host="${e}", headers={"Authorization": "Bearer ${n}"})
+answer = client.chat(model="${t}", messages=[{"role": "user", "content": "Hello"}])
+print(answer.message.content)`},{title:`LangChain`,note:`Embeddings need check_embedding_ctx_length=False: token ids of OpenAI’s tokenizer are sent otherwise, which mean something else to other models.`,language:`python`,code:`from langchain_openai import ChatOpenAI, OpenAIEmbeddings
+
+llm = ChatOpenAI(
+    base_url="${e}/v1", api_key="${n}", model="${t}",
+)
+print(llm.invoke("Hello").content)
+embeddings = OpenAIEmbeddings(
+    base_url="${e}/v1", api_key="${n}", model="${t}",
+    check_embedding_ctx_length=False,
+)
+print(len(embeddings.embed_query("Hello")))`}]}function O(){r(T);let h=g(``),f=g(``),S=t.value?.filter(x).map(({name:e})=>e)??[],C=h.value||t.value?.find(e=>e.isDefault&&x(e))?.name||S[0]||`MODEL`,w=P(c,l.value.map(({member:e})=>e)),s=w.some(({url:e})=>e===f.value)?f.value:c,O=g(!0),F=z(R.value),I=t.value!==null&&(!R.value?.key_required||u()===``),L=function(e,t,n){return e===``?n?v:j:t&&/^[\w.~+/=:-]+$/.test(e)?e:j}(F,O.value,I),{contextLength:o,fastContext:p,fastContextQ8:B}=t.value?.find(({name:e})=>e===C)??{},V=e=>t.value?.find(({capabilities:t})=>t?.includes(e))?.name,H=D(s,C,L,{limit:o,fast:p},{embedder:V(`embedding`),reranker:V(`rerank`)}),U=function(){let e=g(!1);return m(()=>{location.protocol===`https:`&&fetch(`${c}/tls/ca.crt`,{method:`HEAD`}).then(({ok:t})=>e.value=t,()=>void 0)},[]),e.value||i.value?.tls===`auto`}();U&&H.unshift(E);let W=g(``),G=H.find(({title:e})=>e===W.value)??H[0];return n(y,{title:`Connect`,children:[e(`admin`)&&n(k,{}),n(`p`,{children:[`Every machine serves the OpenAI, Ollama and Anthropic APIs for the whole cluster. `,N[L]??`The key in the examples can only use models.`]}),U&&n(`p`,{class:`note`,children:[`This machine’s HTTPS certificate comes from the cluster’s own authority, which each client must trust.`,` `,n(`a`,{href:`${c}/tls/ca.crt`,download:`tandem-ca.crt`,children:`Download the authority’s certificate`}),`, and import it in your browser or give it to a program as shown below. It can vouch only for private addresses and names, and for the cluster’s own.`]}),n(`div`,{class:`row filters`,children:[w.length>1&&n(`label`,{class:`field`,children:[n(`span`,{children:`Address in the examples`}),n(`select`,{value:s,onChange:e=>f.value=e.currentTarget.value,children:w.map(({url:e,name:t})=>n(`option`,{value:e,children:t},e))})]}),S.length>1&&n(`label`,{class:`field`,children:[n(`span`,{children:`Model in the examples`}),n(`select`,{value:C,onChange:e=>h.value=e.currentTarget.value,children:S.map(e=>n(`option`,{value:e,children:M(e,S)},e))})]}),F!==``&&n(`label`,{class:`check`,children:[n(`input`,{type:`checkbox`,checked:O.value,onChange:e=>O.value=e.currentTarget.checked}),n(`span`,{children:`With the key`})]})]}),n(`div`,{class:`apps`,children:[n(`nav`,{"aria-label":`Examples`,children:H.map(({title:e})=>n(`button`,{type:`button`,"aria-pressed":e===G.title,onClick:()=>W.value=e,children:e},e))}),n(`section`,{class:`card`,"aria-label":G.title,children:[n(`h2`,{children:G.title}),G.note&&n(`p`,{children:n(_,{text:G.note})}),G.warning&&n(`p`,{class:`note warn`,children:n(_,{text:G.warning})}),n(b,{code:G.code,language:G.language})]},G.title)]}),p!==void 0&&n(`p`,{class:`hint`,children:[C,` runs at full speed up to `,a(p),` tokens. A coding agent is held to that, unless it needs more.`,B!==void 0&&n(d,{children:[` `,`A machine with `,n(`code`,{children:`--kv-type q8_0`}),` keeps that speed up to `,a(B),`.`]})]}),A(s)&&n(`p`,{class:`hint`,children:[n(`code`,{children:s}),` is reachable from this machine only.`,` `,w.some(({url:e})=>!A(e))?`For other machines, choose another address.`:n(d,{children:[`Start tandem with `,n(`code`,{children:`--listen 0.0.0.0:9494`}),` for remote access; it then generates an API key, unless you set one with `,n(`code`,{children:`--api-key`}),`.`]})]}),n(`p`,{class:`hint`,children:[i.value&&`Version ${i.value.node.version} · `,n(`a`,{href:`${c}/ui/licenses.md`,target:`_blank`,rel:`noopener`,children:`Third-party licences`})]})]})}function k(){return h(),null}function A(e){return/^https?:\/\/(localhost|127\.|\[::1\])/.test(e)}var j=`YOUR_API_KEY`,v=`unused`,N={[j]:`Replace ${j} with a key that can only use models; the API keys tab creates one.`,[v]:`This machine needs no API key; for clients that require one, use any value, such as “${v}”.`};function P(e,t){let n=[{url:e,name:`${e} (this page)`}];for(let{name:e,addr:M,state:m}of t){let t=/^https?:\/\//.test(M)?M.replace(/\/$/,``):``;t!==``&&m!==`failed`&&m!==`left`&&!n.some(e=>e.url===t)&&n.push({url:t,name:`${t} (${e})`})}return n}export{O as ConnectPage,A as n,P as t};
