@@ -8,7 +8,7 @@
 # On arm64: --build-arg ARCH=armv8.2-a+dotprod+fp16.
 # Without access to GitHub: --build-arg ENGINE_FLAGS='--mirror URL'.
 
-ARG GO=1.26
+ARG GO=1.27
 # The stock engine needs glibc 2.38.
 ARG DEBIAN=trixie
 

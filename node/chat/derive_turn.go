@@ -94,8 +94,8 @@ func (t *Template) deriveTurn(source string) {
 	}
 	t.turnEnd = end
 	t.deriveReasoning(plain)
-	if i := strings.LastIndex(prompt, t.tags.open); i >= 0 {
-		t.header = atoms(prompt[:i])
+	if header, _, found := strings.CutLast(prompt, t.tags.open); found {
+		t.header = atoms(header)
 	}
 	rest, whole := t.afterHeader(plain)
 	t.tags.bareEnd = strings.HasPrefix(rest, t.tags.end)

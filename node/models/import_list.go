@@ -145,8 +145,8 @@ func (m *manifest) sameOrigin(previous *manifest) bool {
 	}
 	isImport := m.Origin == fromUpload || strings.HasPrefix(m.Origin, fromFile)
 	wasUploaded := previous.Origin == fromUpload && previous.Shown != "" // /api/create sets Shown only for imports
-	i := strings.LastIndex(m.Origin, fromPath)
-	hasBaseNameOnly := i >= 0 && m.Origin[:i] == previous.Origin
+	origin, _, hasPath := strings.CutLast(m.Origin, fromPath)
+	hasBaseNameOnly := hasPath && origin == previous.Origin
 	if !isImport || !wasUploaded && !hasBaseNameOnly {
 		return false
 	}
