@@ -29,7 +29,8 @@ if [ ! -f "$kept" ]; then
   git -C "$source" checkout --quiet "$commit"
   mkdir -p "$(dirname "$kept")"
   if [ "$kind" = deb ]; then
-    "$source/tools/release/release.sh" x86-64-v3
+    # These packages depend on their compiler's libstdc++, and the guests have only Debian's.
+    PATH=$(go env GOROOT)/bin:/usr/bin:$PATH "$source/tools/release/release.sh" x86-64-v3
     cp "$source"/build/release/*.deb "$kept.$$"
   else
     CXX=$TANDEM_CXX make -C "$source" build VERSION="$version"

@@ -21,7 +21,7 @@ def build_stand_in(directory: Path) -> None:
     ggml = module.strip() + "/ml/backend/ggml/ggml"
     directory.mkdir()
     subprocess.check_call([
-        os.environ.get("CXX", "c++"), "-std=c++17", "-O1", "-shared", "-fPIC", "-Wl,-soname,libnvidia-ml.so.1",
+        os.environ.get("CXX", "c++"), "-std=c++23", "-O1", "-shared", "-fPIC", "-Wl,-soname,libnvidia-ml.so.1",
         "-I", ggml + "/include", "-I", ggml + "/src", "-o", str(directory / "libggml-cuda.so"),
         str(ROOT / "node/engine/llama/testdata/cuda_standin.cpp"),
     ])

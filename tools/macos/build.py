@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
 STORE = ROOT / "build/_macos"
-ZIG_VERSION = "0.15.2"
+ZIG_VERSION = "0.17.1"
 
 # What a Mac's linker would find in libc++, libresolv, CoreFoundation, Security and the omitted file of Prometheus.
 SYSTEM_SYMBOL = re.compile(r"__Z(NK?|T[ISTV]N?|Thn\d+_N|Tv0_n\d+_N)?(S[td]|10__cxxabiv1)|__Z(n[wa]|d[la])|__ZTI\w\w?\w?$"

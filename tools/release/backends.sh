@@ -24,9 +24,10 @@ done
 [ ${#backends[@]} -gt 0 ] || { echo "no backend is named; allowed: vulkan, cuda" >&2; exit 2; }
 source_dir=$(go list -m -f '{{.Dir}}' github.com/ollama/ollama)/ml/backend/ggml/ggml
 
+# Debian's CMake is too old, so it is not among the tools that are installed.
+command -v cmake >/dev/null || { echo "cmake is not on the PATH: install CMake 4.4 or newer from https://cmake.org/download" >&2; exit 1; }
 missing=()
 need() { command -v "$1" >/dev/null || missing+=("$2"); }
-need cmake cmake
 need ninja ninja-build
 need g++ g++
 if [[ " ${backends[*]} " == *" vulkan "* ]]; then
@@ -90,7 +91,7 @@ fi
 
 # ggml's own CMakeLists.txt is not in the module; this has what it would set.
 cat >"$work/CMakeLists.txt" <<CMAKE
-cmake_minimum_required(VERSION 3.21)
+cmake_minimum_required(VERSION 4.4)
 project(tandem-backends C CXX)
 include(GNUInstallDirs)
 find_package(Threads REQUIRED)

@@ -22,14 +22,21 @@ tar -C "$from" --exclude=./tandem --exclude=./completion --mode=u+rw,go=rX -cf -
 
 # A development build sorts before its release, and by its commit time.
 version=${VERSION/-dev/\~dev$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)}
-glibc=$(readelf -V "$from/tandem" | grep -o 'GLIBC_[0-9.]*' | sort -V | tail -1)
+symbols=$(readelf -V "$from/tandem")
+glibc=$(grep -o 'GLIBC_[0-9.]*' <<<"$symbols" | sort -V | tail -1)
+# Debian 13 and Ubuntu 24.04 have the C++ runtime of GCC 14. It is enough for a program from a newer
+# compiler too, unless that uses a later symbol version.
+runtime=$("${CXX:-g++}" -dumpversion | cut -d. -f1)
+if [ "$runtime" -gt 14 ] && ! grep -qE 'GLIBCXX_3\.4\.(3[4-9]|[4-9][0-9])|CXXABI_1\.3\.(1[6-9]|[2-9][0-9])' <<<"$symbols"; then
+  runtime=14
+fi
 cat >"$tree/DEBIAN/control" <<EOF
 Package: tandem
 Version: $version
 Architecture: $architecture
 Maintainer: ${DEB_MAINTAINER:-tandem project}
 Installed-Size: $(du -sk --apparent-size "$tree/usr" | cut -f1)
-Depends: libc6 (>= ${glibc#GLIBC_}), libstdc++6 (>= $("${CXX:-g++}" -dumpversion | cut -d. -f1)), ca-certificates, passwd
+Depends: libc6 (>= ${glibc#GLIBC_}), libstdc++6 (>= $runtime), ca-certificates, passwd
 Recommends: libgomp1, libvulkan1
 Suggests: mesa-vulkan-drivers, libfabric1, polkitd
 Section: net

@@ -63,7 +63,7 @@ func compileABI(t *testing.T, header string) (output []byte, err error) {
 	write("functions.c", "#include \"llama.h\"\n#define TANDEM_ABI_WITHOUT_TYPES\n#include \"abi.h\"\n")
 	root := strings.TrimSpace(string(module))
 	for _, file := range []string{"types.c", "functions.c"} {
-		cmd := exec.Command(cc, "-std=c11", "-Werror", "-fsyntax-only",
+		cmd := exec.Command(cc, "-std=c23", "-Werror", "-fsyntax-only",
 			"-I", dir, "-I", root+"/llama/llama.cpp/include", "-I", root+"/ml/backend/ggml/ggml/include", filepath.Join(dir, file))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return out, err

@@ -39,7 +39,7 @@ func runWithStandIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir, ggml := t.TempDir(), strings.TrimSpace(string(module))+"/ml/backend/ggml/ggml"
-	build := exec.Command(goEnv(t, "CXX"), "-std=c++17", "-O1", "-shared", "-fPIC", "-Wl,-soname,libnvidia-ml.so.1", "-I", ggml+"/include", "-I", ggml+"/src",
+	build := exec.Command(goEnv(t, "CXX"), "-std=c++23", "-O1", "-shared", "-fPIC", "-Wl,-soname,libnvidia-ml.so.1", "-I", ggml+"/include", "-I", ggml+"/src",
 		"-o", filepath.Join(dir, "libggml-cuda.so"), "testdata/cuda_standin.cpp")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

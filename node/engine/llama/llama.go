@@ -1,6 +1,6 @@
 package llama
 
-// #cgo CXXFLAGS: -std=c++17 -Wno-psabi
+// #cgo CXXFLAGS: -std=c++23 -Wno-psabi
 // #include "bridge.h"
 import "C"
 

@@ -109,7 +109,7 @@ func compareABI(t *testing.T, program, name, header string) ([]byte, error) {
 		}
 	}
 	compare, ggml := filepath.Join(dir, "compare"), root+"/ml/backend/ggml/ggml"
-	build := exec.Command(goEnv(t, "CXX"), "-std=c++17", "-O1", "-o", compare, "-I", dir, "-I", root+"/llama/llama.cpp/src", "-I", root+"/llama/llama.cpp/include",
+	build := exec.Command(goEnv(t, "CXX"), "-std=c++23", "-O1", "-o", compare, "-I", dir, "-I", root+"/llama/llama.cpp/src", "-I", root+"/llama/llama.cpp/include",
 		"-I", ggml+"/include", "-I", ggml+"/src", "-I", ggml+"/src/ggml-cpu", filepath.Join(dir, "main.cpp"))
 	if out, err := build.CombinedOutput(); err != nil {
 		return out, err

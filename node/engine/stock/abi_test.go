@@ -110,7 +110,7 @@ func TestABI(t *testing.T) {
 			if _, err := exec.LookPath(compiler); err != nil {
 				t.Skip(err)
 			}
-			compile := exec.CommandContext(t.Context(), compiler, "-std=c++17", "-fsyntax-only", "-iquote", include, "-iquote", ".", "-x", "c++", "-")
+			compile := exec.CommandContext(t.Context(), compiler, "-std=c++23", "-fsyntax-only", "-iquote", include, "-iquote", ".", "-x", "c++", "-")
 			compile.Stdin = strings.NewReader(program)
 			if out, err := compile.CombinedOutput(); err != nil {
 				t.Fatalf("%v\n%s", err, out)

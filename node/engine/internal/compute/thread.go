@@ -2,7 +2,7 @@
 // ggml uses for them.
 package compute
 
-// #cgo CXXFLAGS: -std=c++17
+// #cgo CXXFLAGS: -std=c++23
 // #include "thread.h"
 import "C"
 

@@ -3,7 +3,7 @@
 // the addresses of its functions.
 package kernels
 
-// #cgo CXXFLAGS: -std=c++17 -Wno-psabi
+// #cgo CXXFLAGS: -std=c++23 -Wno-psabi
 // #include "kernels.h"
 import "C"
 

@@ -8,7 +8,7 @@
 // A reasoning budget overrides all but the grammar.
 package sampling
 
-// #cgo CXXFLAGS: -std=c++17
+// #cgo CXXFLAGS: -std=c++23
 // #include "sample.h"
 import "C"
 

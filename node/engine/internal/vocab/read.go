@@ -1,6 +1,6 @@
 package vocab
 
-// #cgo CXXFLAGS: -std=c++17
+// #cgo CXXFLAGS: -std=c++23
 // #include "vocab.h"
 import "C"
 

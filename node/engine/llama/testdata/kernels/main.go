@@ -2,7 +2,7 @@
 // matrix products.
 package main
 
-// #cgo CXXFLAGS: -std=c++17 -O1 -Wno-psabi
+// #cgo CXXFLAGS: -std=c++23 -O1 -Wno-psabi
 // int check_kernels(void);
 // void bench_products(int variant, int width);
 import "C"
