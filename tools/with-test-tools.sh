@@ -14,7 +14,7 @@ exec 9<"$0"
 
 if ! cmp -s "$root/tools/e2e/requirements.txt" "$venv/requirements.txt"; then
   echo "making $venv with the SDKs and linters"
-  python3 -m venv "$venv"
+  python3 -m venv --clear "$venv"
   "$venv/bin/pip" install --quiet --no-compile --disable-pip-version-check -r "$root/tools/e2e/requirements.txt"
   cp "$root/tools/e2e/requirements.txt" "$venv"
 fi

@@ -25,7 +25,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - run: rm -rf .git
       - run: make test
@@ -33,7 +33,7 @@ jobs:
   ci:
     runs-on: ubuntu-24.04
     container:
-      image: golang:1.26-trixie
+      image: golang:1.27-trixie
       options: --privileged --init --shm-size 2g # tests make namespaces, mount disks and kill processes
     timeout-minutes: 90
     strategy:

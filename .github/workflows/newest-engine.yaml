@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - id: newest
         run: echo "tag=$(gh release view --repo ggml-org/llama.cpp --json tagName --jq .tagName)" >>"$GITHUB_OUTPUT"

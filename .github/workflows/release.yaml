@@ -48,7 +48,7 @@ jobs:
   linux:
     needs: draft
     runs-on: ubuntu-24.04
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
@@ -64,7 +64,7 @@ jobs:
   windows-build:
     needs: draft
     runs-on: ubuntu-24.04
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
@@ -85,7 +85,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - name: Add the loopback addresses that tests use
         run: for i in $(seq 2 20); do sudo ifconfig lo0 alias "127.0.0.$i"; done
@@ -110,7 +110,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - uses: actions/download-artifact@v8
         with:

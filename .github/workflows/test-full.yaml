@@ -33,7 +33,7 @@ jobs:
     needs: list
     runs-on: ubuntu-24.04
     container:
-      image: golang:1.26-trixie
+      image: golang:1.27-trixie
       options: --privileged --init --shm-size 2g # tests make namespaces, mount disks and kill processes
     timeout-minutes: 180
     strategy:
@@ -47,7 +47,8 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           cache: full
-      - uses: mamba-org/setup-micromamba@v3 # for Ollama, PowerShell and Helm
+      - uses: mamba-org/setup-micromamba@v3 # for Ollama, PowerShell, Helm and Open WebUI's Python
+      - run: pip install 'cmake>=4.4'
       - run: tools/test/run.sh test-full test-tools "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}

@@ -30,7 +30,7 @@ class Item:
     tools: list[Any]
     expected: list[Call]  # each argument is a list of accepted values
 
-    def with_sorted_properties(self) -> "Item":
+    def with_sorted_properties(self) -> Item:
         """The item as a client sends it whose schemas are made from Go maps."""
         return replace(self, tools=sort_properties(self.tools))
 

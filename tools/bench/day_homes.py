@@ -20,7 +20,7 @@ class Machine:
         """More of each is better."""
         return [self.ram, *map(float, self.card.split(":")[1:])]
 
-    def is_outclassed(self, other: "Machine") -> bool:
+    def is_outclassed(self, other: Machine) -> bool:
         return self != other and all(a <= b for a, b in zip(self.figures(), other.figures(), strict=True))
 
 

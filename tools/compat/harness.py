@@ -7,7 +7,6 @@ import threading
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tools/e2e"))
@@ -22,11 +21,9 @@ GUEST_KEY = "compat-test-guest-key"
 TIMEOUT = 600  # seconds after which a request, command or wait counts as hung
 LOCKS = tempfile.TemporaryDirectory()  # removed at exit
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
-def once(function: Callable[P, T]) -> Callable[P, T]:
+def once[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Caches results. Unlike with functools.cache, concurrent callers wait for the first."""
     cached: Callable[..., T] = cache(function)
     lock = threading.Lock()

@@ -50,7 +50,7 @@ class Machine:
         command = [args.node, *words, "--listen", self.node.base]
         return subprocess.check_output(command, env=self.env, cwd=self.home, text=True, timeout=120)
 
-    def receive_backup(self, source: "Machine") -> None:
+    def receive_backup(self, source: Machine) -> None:
         shutil.copy(source.home / "tandem-backup.tar", self.home)
 
     def start(self, *flags: str) -> str:

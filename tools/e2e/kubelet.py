@@ -99,7 +99,7 @@ class ControlPlane:
 class Pod:
     """One pod from its start to its deletion."""
 
-    def __init__(self, kubelet: "Kubelet", pod: Any, address: str) -> None:
+    def __init__(self, kubelet: Kubelet, pod: Any, address: str) -> None:
         self.kubelet, self.spec, self.address = kubelet, pod["spec"], address
         self.name, self.uid = pod["metadata"]["name"], pod["metadata"]["uid"]
         self.container, self.path = self.spec["containers"][0], f"{kubelet.path}/pods/{self.name}"

@@ -260,7 +260,7 @@ install_packages() {
   [ ! -f "${MOONCAKE:-}" ] || timeout 900 tools/e2e/install-aiperf.sh build/aiperf || true
   agents=$root/build/agents/node_modules/.bin
   [ -x "$agents/claude" ] || timeout 600 npm install --silent --no-audit --no-fund --prefix "$root/build/agents" \
-    @anthropic-ai/claude-code@2.1.358 @openai/codex@0.177.3 opencode-ai@1.19.5 || true
+    @anthropic-ai/claude-code@2.1.361 @openai/codex@0.182.0 opencode-ai@1.19.6 || true
   ollama=$(PATH=$prefix/bin:$PATH command -v ollama || true)
 }
 

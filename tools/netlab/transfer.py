@@ -29,7 +29,7 @@ ROOT = HERE.parents[1]
 BUILD = ROOT / "build/transfer"
 HOSTS = {"holder": "10.78.0.1", "puller": "10.78.0.2"}
 # Installed without dependencies: NIXL declares torch, which transfers between DRAM do not use.
-WHEELS = ["nixl-cu12==1.5.2", "numpy==2.4.6"]
+WHEELS = ["nixl-cu12==1.6.0", "numpy==2.6.0"]
 NIXL = BUILD / "-".join(WHEELS).replace("==", "-")
 TIMEOUT = 120
 

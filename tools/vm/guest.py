@@ -14,9 +14,8 @@ import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 TIMEOUT = 1200  # seconds; a busy host starves a guest for a long time
 # The guests' clocks run this much slower, so that the node's timeouts suit an emulated CPU.
 SLOWDOWN = 3
@@ -36,7 +35,7 @@ def pause(guest_seconds: float) -> None:
     time.sleep(guest_seconds * SLOWDOWN)
 
 
-def until(what: str, condition: Callable[[], T], timeout: float = TIMEOUT) -> T:
+def until[T](what: str, condition: Callable[[], T], timeout: float = TIMEOUT) -> T:
     """Polls until a condition is true. A failed command counts as false."""
     deadline = time.monotonic() + timeout
     failure: Exception | None = None

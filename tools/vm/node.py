@@ -20,10 +20,10 @@ class Answer(NamedTuple):
     logprobs: list[float]  # unlike the text, they change with any fault in the KV
     cached: int  # prompt tokens
 
-    def repeats(self, other: "Answer") -> bool:
+    def repeats(self, other: Answer) -> bool:
         return (self.text, self.logprobs) == (other.text, other.logprobs)
 
-    def repeats_from_cache(self, other: "Answer") -> bool:
+    def repeats_from_cache(self, other: Answer) -> bool:
         return self.repeats(other) and self.cached >= BLOCK_TOKENS
 
 

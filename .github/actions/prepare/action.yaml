@@ -1,5 +1,5 @@
 name: prepare
-description: Adds Python and npm to the Go container, and restores Go's caches. make installs the rest.
+description: Adds Python and Node.js to the Go container, and restores Go's caches. make installs the rest.
 
 inputs:
   cache:
@@ -13,7 +13,13 @@ runs:
       run: |
         git config --global --add safe.directory "$PWD"
         apt-get update
-        apt-get install -y --no-install-recommends python3-venv nodejs npm unzip
+        apt-get install -y --no-install-recommends libatomic1 unzip
+    - uses: actions/setup-python@v6
+      with:
+        python-version-file: .python-version
+    - uses: actions/setup-node@v6
+      with:
+        node-version-file: webui/package.json
     - id: go
       shell: bash
       run: |
