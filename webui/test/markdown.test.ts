@@ -126,7 +126,7 @@ describe('BlockReader', () => {
     '- one\n- two\n\n  more of two\n\n    code in it\n\n- three\n\n\nafter\n\n',
     '```go\nfunc main() {\n\n}\n```\n\n',
     '|a|b|\n|-|-|\n|1|2|\n\ntext\n===\n\n',
-    '> quote\n> more\n\n1. x\n2. y\n\n***\n\n    indented\n\n<div>\nhtml\n</div>\n\n',
+    '> quote\n> more\n\n1. x\n2. y\n\n3. z\n\n***\n\n    indented\n\n<div>\nhtml\n</div>\n\n',
     'see [ref]\n\n[ref]: https://example.com\n\nlast ```` ` ```` words',
   ].join('');
 

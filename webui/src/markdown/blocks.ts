@@ -14,7 +14,7 @@ const options = new Marked({ gfm: true, breaks: true }, formulas).defaults;
 
 /**
  * BlockReader reads one text again and again while it grows. Only the last
- * block of Markdown can be changed by text behind it, so the blocks before it
+ * two blocks can be changed by text behind them, so the blocks before those
  * are kept as they are. A link may be defined behind its use; that is seen by
  * whole, which reads everything again.
  */
@@ -25,9 +25,14 @@ export class BlockReader {
   grown(source: string): Block[] {
     const text = unixLines(source);
     if (!text.startsWith(this.text)) return this.whole(text);
-    const kept = this.blocks.slice(0, -1);
+    // An unfinished first line may yet join the block before it: "|" becomes a table's row, "2" a list's item.
+    const open = this.blocks.at(-1)?.raw.includes('\n') ? 1 : 2;
+    const kept = this.blocks.slice(0, -open);
     const length = kept.reduce((sum, block) => sum + block.raw.length, 0);
-    this.blocks = [...kept, ...lex(text.slice(length))];
+    const fresh = lex(text.slice(length));
+    const before = this.blocks[kept.length];
+    if (before && before.raw === fresh[0]?.raw) fresh[0] = before; // so that it is not drawn again
+    this.blocks = [...kept, ...fresh];
     this.text = text;
     return this.blocks;
   }
