@@ -38,6 +38,7 @@ func decodeText(r io.Reader) io.Reader {
 type lineReader struct {
 	r       io.Reader
 	afterCR bool
+	ended   bool
 	pending int // bytes read since the last record
 	lines   int // line ends read
 }
@@ -60,6 +61,7 @@ func (l *lineReader) Read(b []byte) (int, error) {
 		l.afterCR = c == '\r'
 	}
 	l.pending += n
+	l.ended = errors.Is(err, io.EOF)
 	return len(out), err
 }
 
@@ -94,6 +96,8 @@ func jsonRecords(r io.Reader, do func(record []byte) error) error {
 		}
 		if err := dec.Decode(&record); errors.Is(err, io.EOF) && !inArray {
 			return nil
+		} else if err != nil && inArray && in.ended {
+			return located(fmt.Errorf("the JSON array is not closed: %w", err), "")
 		} else if err != nil {
 			return located(err, " \t\n")
 		}
