@@ -81,6 +81,7 @@ func compare(released []*types.Package, loaded []*packages.Package) apidiff.Repo
 		for _, p := range loaded {
 			if p.PkgPath == old.Path() {
 				adopted.adoptAliases(p.Types, old)
+				adopted.adoptImportedAliases(p.Types, old)
 				current = append(current, p.Types)
 			}
 		}
@@ -115,6 +116,22 @@ func (a adoptions) adoptAliases(p, released *types.Package) {
 				a[target.Obj()] = *target.Obj()
 			}
 			*target.Obj() = *types.NewTypeName(token.NoPos, p, name, target)
+		}
+	}
+}
+
+// adoptImportedAliases does the same for the packages of other modules that p imports. For example,
+// json.RawMessage is an alias of jsontext.Value since Go 1.27.
+func (a adoptions) adoptImportedAliases(p, released *types.Package) {
+	for _, before := range released.Imports() {
+		if strings.HasPrefix(before.Path(), module+"/") {
+			continue
+		}
+		for _, now := range p.Imports() {
+			if now.Path() == before.Path() {
+				a.adoptAliases(before, before)
+				a.adoptAliases(now, before)
+			}
 		}
 	}
 }
