@@ -21,13 +21,21 @@ for packages in regexp/... crypto/internal/fips140/{edwards25519/...,mlkem,sha3}
   race+=("-gcflags=$packages=-race=false -dwarf=false")
 done
 
+gotestsum=$(go tool -modfile=tools/test/go.mod -n gotestsum)
+
 # run NAME ARGUMENT... Many tests mostly wait, so more of them run at once than there are cores.
 run() {
   local jobs=$(($(getconf _NPROCESSORS_ONLN) + 2)) uncached=-count=1
   # To cache a result, Go examines every file that the tests opened, which takes minutes for households.
   [ "$1" != short ] || uncached=
-  go tool -modfile=tools/test/go.mod gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped --jsonfile "$logs/$1.json" \
+  "$gotestsum" --format pkgname --format-hide-empty-pkg --hide-summary skipped --jsonfile "$logs/$1.json" \
     -- -vet=off -p $jobs -parallel 4 -timeout 60m $uncached "${@:2}" || status=1
+}
+
+# run_raced NAME ARGUMENT... Uninstrumented packages would call Go's specialized allocators, which do not
+# tell the detector that memory is new, so it would report false races. What tests build is unaffected.
+run_raced() {
+  GOEXPERIMENT=nosizespecializedmalloc run "$1" -exec 'env -u GOEXPERIMENT' "${race[@]}" "${@:2}"
 }
 
 go_files() { tools/test/files.sh | grep '\.go$'; }
@@ -87,7 +95,7 @@ case $pass in
     ;;
   race)
     # The pass rest has the tests that need the engine or a program.
-    TANDEM_TEST_ENGINE= TANDEM_TEST_STRICT= run race "${race[@]}" -short "$@" $(raced_in_ci)
+    TANDEM_TEST_ENGINE= TANDEM_TEST_STRICT= run_raced race -short "$@" $(raced_in_ci)
     ;;
   rest)
     run_skipped "$@"
@@ -99,7 +107,7 @@ case $pass in
     GOGC=400 run_skipped "$@"
     ;;
   long)
-    run long "${race[@]}" "$@" $(with_race)
+    run_raced long "$@" $(with_race)
     run long-plain "$@" $(without_race | grep -vx tandem/internal/simulation) # that has stages of its own
     ;;
   *)
