@@ -27,11 +27,12 @@ if [ -n "$linking" ]; then
   for i in "${!args[@]}"; do [[ ${args[i]} != -mcpu=* ]] || unset 'args[i]'; done # Zig has other names
   exec "$ZIG_DIR/zig" cc -target aarch64-macos.13.0 "${args[@]}" -Wl,-undefined,dynamic_lookup
 fi
-includes=(-isystem "$ZIG_DIR/lib/include" -isystem "$ZIG_DIR/lib/libc/include/any-macos-any")
+includes=(-isystem "$ZIG_DIR/lib/include" -isystem "$ZIG_DIR/lib/libc/include/any-darwin-any")
 if [ "$language" = c++ ]; then
   # Zig's libc++ has no __config_site; these are its settings for macOS.
   includes=(-isystem "$ZIG_DIR/lib/libcxx/include" -isystem "$ZIG_DIR/lib/libcxxabi/include" "${includes[@]}"
     -D_LIBCPP_ABI_VERSION=1 -D_LIBCPP_ABI_NAMESPACE=__1 -D_LIBCPP_HARDENING_MODE=_LIBCPP_HARDENING_MODE_NONE
+    -D_LIBCPP_ASSERTION_SEMANTIC_DEFAULT=_LIBCPP_ASSERTION_SEMANTIC_IGNORE
     -D_LIBCPP_PSTL_BACKEND_SERIAL -D_LIBCPP_HAS_{THREADS,MONOTONIC_CLOCK,TERMINAL,UNICODE,FILESYSTEM,RANDOM_DEVICE,LOCALIZATION,WIDE_CHARACTERS})
 fi
 exec "$ZIG_DIR/zig" clang --target=arm64-apple-macos13 -nostdinc "${includes[@]}" "${args[@]}"
