@@ -19,7 +19,7 @@ import tempfile
 import urllib.request
 from pathlib import Path
 
-from tokenizers import Tokenizer
+from tokenizers import CompiledTokenizer, Tokenizer
 
 from checks import select
 from localnode import LocalNode
@@ -53,10 +53,10 @@ def mixed_texts() -> list[str]:
     return texts
 
 
-def published_tokenizer(repository: str) -> Tokenizer:
+def published_tokenizer(repository: str) -> CompiledTokenizer:
     hub = os.environ.get("HF_ENDPOINT", "https://huggingface.co")
     with urllib.request.urlopen(f"{hub}/{repository}/resolve/main/tokenizer.json", timeout=300) as response:
-        return Tokenizer.from_str(response.read().decode())
+        return Tokenizer.from_str(response.read().decode()).compile()
 
 
 def record(name: str) -> None:
@@ -72,7 +72,7 @@ def record(name: str) -> None:
     RECORDED.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
-def compare_tokenizers(node: LocalNode, model: str, tokenizer: Tokenizer) -> str:
+def compare_tokenizers(node: LocalNode, model: str, tokenizer: CompiledTokenizer) -> str:
     for text in mixed_texts():
         got = node.call("/tokenize", {"model": model, "content": text, "parse_special": True})["tokens"]
         want = tokenizer.encode(text, add_special_tokens=False).ids
