@@ -12,15 +12,6 @@ import (
 	"tandem/node/engine"
 )
 
-// divergenceMax separates rounding from wrong KV of a type. With four bits, a rounding error that moves a
-// value to the next level is many times as large. tools/e2e/spot_checks.py measures both sides.
-func divergenceMax(kvType string) float64 {
-	if kvType == "q4_0" {
-		return 3
-	}
-	return 1.5
-}
-
 // spotTop alternatives are compared. Wrong KV flattens the distribution, so a short list would hide
 // how far the right token has fallen.
 const spotTop = 256
@@ -31,11 +22,8 @@ const (
 	exactGenerate = 16
 )
 
-// An alarm is confirmed if one of alarmRetries comparisons after quoteTokens other tokens fails too.
-const (
-	alarmRetries = 2
-	quoteTokens  = 8
-)
+// quoteTokens follow a window in each comparison but its first.
+const quoteTokens = 8
 
 // ErrNothingToCheck says that the blocks of a sample are gone, were checked meanwhile, or wait until
 // the prefix has grown.
@@ -61,11 +49,10 @@ type SpotCheck struct {
 	engine    *engine.Engine
 	displaced []engine.Request
 
-	plan    windowPlan
-	current window       // zero: the next one is to be chosen
-	alarm   KVComparison // the first of current, while it is being confirmed
-	retries int          // of current
-	worst   KVComparison
+	plan     windowPlan
+	current  window         // zero: the next one is to be chosen
+	evidence []KVComparison // of current, until it has a verdict
+	worst    KVComparison
 }
 
 // NewSpotCheck prepares the check of a sample of the named model.
@@ -118,47 +105,36 @@ func (c *SpotCheck) chooseWindow() bool {
 	return c.current != window{}
 }
 
-// judge compares the current window. Rounding can move one unlucky position far, and would do so
-// again, while wrong KV moves nearly all. So an alarm needs a second one after other tokens.
+// judge compares the current window until it has a verdict, and returns the comparison that stands for it.
 func (c *SpotCheck) judge(ctx context.Context) (KVComparison, error) {
-	if c.alarm.Divergence == 0 {
-		out, err := c.compare(ctx, c.current, c.Prompt[c.current.to:][:1])
-		if err != nil || !c.Fails(out) {
-			return out, err
-		}
-		c.alarm = out
-	}
 	for {
-		again, err := c.compare(ctx, c.current, c.quote())
+		out, err := c.compare(ctx, c.current, c.continuation())
 		if err != nil {
 			return KVComparison{}, err
 		}
-		c.retries++
-		if c.Fails(again) {
-			return c.alarm, nil
+		c.evidence = append(c.evidence, out)
+		out, decided := verdict(c.evidence, divergenceMax(c.engine.Info().KVType))
+		if !decided {
+			continue
 		}
-		if c.retries == alarmRetries {
-			return c.dismissAlarm(again.Divergence), nil
+		if i := slices.IndexFunc(c.evidence, c.Fails); i >= 0 && !c.Fails(out) {
+			c.cache.env.Log.Info("a spot check raised an alarm that further comparisons did not confirm; the prefix stays", "alarm", c.evidence[i].Divergence, "retry", out.Divergence)
+			c.cache.Sampler.countFalseAlarm()
 		}
+		c.evidence = nil
+		return out, nil
 	}
 }
 
-// dismissAlarm returns the comparison that raised it, with the divergence of a retry.
-func (c *SpotCheck) dismissAlarm(divergence float64) KVComparison {
-	out := c.alarm
-	c.cache.env.Log.Info("a spot check raised an alarm that further comparisons did not confirm; the prefix stays", "alarm", out.Divergence, "retry", divergence)
-	c.cache.Sampler.countFalseAlarm()
-	c.alarm = KVComparison{}
-	c.retries = 0
-	out.Divergence = divergence
-	return out
-}
-
-// quote is a few tokens from within the current window, other ones for each retry. A model continues
-// a quotation by attending to its source, which is the KV in question.
-func (c *SpotCheck) quote() []engine.Token {
+// continuation is what follows the current window in its next comparison: first the prompt's own token,
+// then a quotation from the window, another one each time. A model continues a quotation by attending
+// to its source, which is the KV in question.
+func (c *SpotCheck) continuation() []engine.Token {
 	w := c.current
-	start := w.from + (w.to-w.from)*(c.retries+1)/(alarmRetries+1)
+	if len(c.evidence) == 0 {
+		return c.Prompt[w.to:][:1]
+	}
+	start := w.from + (w.to-w.from)*len(c.evidence)/comparisonsMax
 	room := c.engine.Info().Context - w.to - spotGenerate
 	return c.Prompt[start:][:max(1, min(quoteTokens, room, w.to-start))]
 }

@@ -1,0 +1,48 @@
+package kvcache
+
+import (
+	"cmp"
+	"slices"
+)
+
+// divergenceMax separates rounding from wrong KV of a type. With four bits, a rounding error that moves a
+// value to the next level is many times as large. tools/e2e/spot_checks.py measures both sides.
+func divergenceMax(kvType string) float64 {
+	if kvType == "q4_0" {
+		return 3
+	}
+	return 1.5
+}
+
+// A window is wrong if alarmFailures of at most comparisonsMax comparisons fail.
+const (
+	alarmFailures  = 2
+	comparisonsMax = 3
+)
+
+// verdict judges a window by its comparisons so far, of which there is at least one. Once it has
+// decided, it returns the worst comparison that agrees: above the limit if the KV is wrong.
+//
+// Rounding can move one unlucky position far, and wrong KV can spare a lucky one. So one comparison
+// decides only if it is far below the limit.
+func verdict(evidence []KVComparison, limit float64) (_ KVComparison, decided bool) {
+	if evidence[0].Divergence <= limit/2 {
+		return evidence[0], true
+	}
+	var passed, failed []KVComparison
+	for _, c := range evidence {
+		if c.Divergence > limit {
+			failed = append(failed, c)
+		} else {
+			passed = append(passed, c)
+		}
+	}
+	byDivergence := func(a, b KVComparison) int { return cmp.Compare(a.Divergence, b.Divergence) }
+	switch {
+	case len(failed) >= alarmFailures:
+		return slices.MaxFunc(failed, byDivergence), true
+	case len(passed) > comparisonsMax-alarmFailures:
+		return slices.MaxFunc(passed, byDivergence), true
+	}
+	return KVComparison{}, false
+}
