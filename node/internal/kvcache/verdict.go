@@ -1,9 +1,6 @@
 package kvcache
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // divergenceMax separates rounding from wrong KV of a type. With four bits, a rounding error that moves a
 // value to the next level is many times as large. tools/e2e/spot_checks.py measures both sides.
@@ -21,28 +18,31 @@ const (
 )
 
 // verdict judges a window by its comparisons so far, of which there is at least one. Once it has
-// decided, it returns the worst comparison that agrees: above the limit if the KV is wrong.
+// decided, it returns the first, which continues the prompt itself, with the worst divergence that
+// agrees with the decision: above the limit if the KV is wrong.
 //
 // Rounding can move one unlucky position far, and wrong KV can spare a lucky one. So one comparison
 // decides only if it is far below the limit.
 func verdict(evidence []KVComparison, limit float64) (_ KVComparison, decided bool) {
-	if evidence[0].Divergence <= limit/2 {
-		return evidence[0], true
+	out := evidence[0]
+	if out.Divergence <= limit/2 {
+		return out, true
 	}
-	var passed, failed []KVComparison
+	var passed, failed []float64
 	for _, c := range evidence {
 		if c.Divergence > limit {
-			failed = append(failed, c)
+			failed = append(failed, c.Divergence)
 		} else {
-			passed = append(passed, c)
+			passed = append(passed, c.Divergence)
 		}
 	}
-	byDivergence := func(a, b KVComparison) int { return cmp.Compare(a.Divergence, b.Divergence) }
 	switch {
 	case len(failed) >= alarmFailures:
-		return slices.MaxFunc(failed, byDivergence), true
+		out.Divergence = slices.Max(failed)
 	case len(passed) > comparisonsMax-alarmFailures:
-		return slices.MaxFunc(passed, byDivergence), true
+		out.Divergence = slices.Max(passed)
+	default:
+		return KVComparison{}, false
 	}
-	return KVComparison{}, false
+	return out, true
 }

@@ -11,8 +11,11 @@ func judged(t *testing.T, divergences []float64, limit float64) (chosen float64,
 	t.Helper()
 	var evidence []KVComparison
 	for _, d := range divergences {
-		evidence = append(evidence, KVComparison{Divergence: d})
+		evidence = append(evidence, KVComparison{Divergence: d, EqualText: len(evidence) > 0})
 		if out, decided := verdict(evidence, limit); decided {
+			if out.EqualText {
+				t.Errorf("after %v, a quotation hides that the prompt's own text differs", divergences)
+			}
 			return out.Divergence, len(evidence)
 		}
 	}
