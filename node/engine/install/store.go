@@ -69,6 +69,10 @@ func Current(dataDir string) string { return linked(dataDir, Version) }
 func linked(dataDir, slot string) string {
 	for _, base := range []string{dataDir, platform.SystemDir()} {
 		path := currentLink(base, slot)
+		// A busy node looks several times a second, and RealPath examines each element of a path.
+		if _, err := os.Lstat(path); err != nil {
+			continue
+		}
 		if name := nameIn(path); name != "" {
 			path = filepath.Join(enginesDir(base), name)
 		}
