@@ -62,7 +62,8 @@ def mapped_weights(node: LocalNode, model: str) -> int:
     pids = [str(node.pid), *(pid for f in tasks.glob("*/children") for pid in f.read_text().split())]
     maps = "".join(Path(f"/proc/{pid}/smaps").read_text() for pid in pids)
     regions = re.findall(r"(?m)^[0-9a-f]+-[0-9a-f]+ (.*)\n(?:.*\n)*?Rss: +(\d+)", maps)
-    return sum(int(kib) << 10 for name, kib in regions if model in name or f"/{node.name}/models/" in name)
+    file = str(Path(model).resolve())  # the kernel names the target of a link
+    return sum(int(kib) << 10 for name, kib in regions if file in name or f"/{node.name}/models/" in name)
 
 
 def require(holds: object, what: str) -> None:
