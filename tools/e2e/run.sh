@@ -32,11 +32,16 @@ export PYTHONUNBUFFERED=1
 
 # Each function is a sequence of steps. Those that start together below run side by side.
 ci() {
-  together ci_clients ci_small
-  together ci_web ci_waiting
+  together ci_computing ci_web ci_waiting
   # Routing depends on measured speeds, and churn takes all CPU time.
   script routing 1200 routes.py --model "$model" --only "$ci_routes"
   script "failover under churn" 1200 churn.py --minutes "${CHURN:-0.5}"
+}
+
+# The other two sequences mostly wait, and leave their CPU time to this one.
+ci_computing() {
+  together ci_clients # its nodes end with the sequence
+  ci_small
 }
 
 ci_clients() {
