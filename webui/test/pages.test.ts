@@ -220,6 +220,16 @@ describe('requests', () => {
     expect([stage, other].map(textOf)).toEqual(['writing with desk', 'measuring its speed']);
   });
 
+  it('do not make a machine that reads prompts seem to write', () => {
+    const node = seen('n1', 'desk');
+    node.look!.rates = { generated: 1, computed: 900 };
+    expect(activityOf(node, [], [node], []).text).toBe('reading and writing');
+    node.member.role = 'prefill';
+    expect(activityOf(node, [], [node], []).text).toBe('reading 900 tokens/s');
+    node.look!.rates = { generated: 40, computed: 0 };
+    expect(activityOf(node, [], [node], []).kind).toBe('writing');
+  });
+
   it('get their stories from the machine that received them, which is not asked for ever', () => {
     const all = new Requests();
     for (const e of [finished('a', 1), finished('hidden', 2), { ...finished('b', 3), node: 'n2' }, placed('running')]) all.take(e);

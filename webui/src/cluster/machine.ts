@@ -54,10 +54,12 @@ function stageActivity(id: string, all: SeenNode[], pipelines: Pipeline[]): Acti
 }
 
 /** activityOf says what a ready machine does. One that helps with a shared prefill has no request of its own. */
-export function activityOf({ member: { id }, look }: SeenNode, flows: Flow[], all: SeenNode[], pipelines: Pipeline[]): Activity {
+export function activityOf({ member: { id, role }, look }: SeenNode, flows: Flow[], all: SeenNode[], pipelines: Pipeline[]): Activity {
   const { generated = 0, computed = 0 } = look?.rates ?? {};
-  if (generated > 0 && computed > 10 * generated) return { kind: 'reading', text: 'reading and writing' };
-  if (generated > 0) return { kind: 'writing', text: `writing ${rate(generated)} tokens/s` };
+  // Every prefill ends with a token, also one for another machine.
+  const writing = generated > 0 && (role !== 'prefill' || computed === 0);
+  if (writing && computed > 10 * generated) return { kind: 'reading', text: 'reading and writing' };
+  if (writing) return { kind: 'writing', text: `writing ${rate(generated)} tokens/s` };
   if (computed > 0) return { kind: 'reading', text: `reading ${rate(computed)} tokens/s` };
   const asStage = stageActivity(id, all, pipelines);
   if (asStage) return asStage;
