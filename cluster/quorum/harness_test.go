@@ -19,7 +19,8 @@ import (
 
 // world is the wire and the gossip between nodes: in memory, with cuts and freezes.
 type world struct {
-	t *testing.T
+	t            *testing.T
+	forwardDelay time.Duration // of requests other than Raft's; set it before any node starts
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced when cuts or freezes change
@@ -109,6 +110,9 @@ func (e *ends) Dial(ctx context.Context, to member.ID) (net.Conn, error) {
 }
 
 func (e *ends) Forward(ctx context.Context, to member.ID, request []byte) ([]byte, error) {
+	if e.w.forwardDelay > 0 {
+		wait(e.w.forwardDelay)
+	}
 	if err := e.w.pass(ctx, e.id, to); err != nil {
 		return nil, err
 	}

@@ -187,13 +187,19 @@ func TestARolledBackVoterTakesThePeersState(t *testing.T) {
 					laptop.start()
 				}
 				want := changedA + unchangedB
-				if s.ownChanges {
+				// A laptop that leads could otherwise repair the server's log before either notices.
+				apart := s.ownChanges || s.cleanStop
+				if apart {
 					w.split([]int{1}, []int{2})
 				}
 				server.restore(backup).start()
 				if s.ownChanges {
 					changesAfterRestore(server)
 					want = changedA + changedB
+				}
+				if apart {
+					w.until(time.Minute, "the server leads itself", func() bool { return server.q.Status().HasQuorum })
+					wait(time.Second) // until it has applied the first entry of its term
 					w.heal()
 				}
 				w.converge(nodes, want)
@@ -203,6 +209,29 @@ func TestARolledBackVoterTakesThePeersState(t *testing.T) {
 					t.Errorf("%d events, want 1", events.Load())
 				}
 			})
+		})
+	}
+}
+
+// If the leader's entries arrive before its card, the voter catches up as any follower does.
+func TestARolledBackVoterThatTheLeaderReachesAtOnce(t *testing.T) {
+	for _, delay := range []time.Duration{0, time.Millisecond, 300 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.forwardDelay = delay
+			nodes := w.cluster(2, firstStaysOn)
+			defer w.stopAll()
+			server, laptop := nodes[0], nodes[1]
+			changesBeforeBackup(server)
+			backup := server.backUp()
+			changesAfterBackup(server)
+			server.shutDown()
+			server.restore(backup).start()
+			w.converge(nodes, changedA+unchangedB)
+			w.until(time.Minute, "the vote returns", votersAre(laptop, server))
+			if server.q.Status().Generation > 1 {
+				w.until(time.Minute, "both report the new generation's cause", all(nodes, reports(rollbackSay, "n01", "n02")))
+			}
 		})
 	}
 }
